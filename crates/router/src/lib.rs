@@ -45,6 +45,7 @@
 //! identically. The crate uses no clock, thread or hash order.
 
 mod compact_map;
+mod filter_index;
 mod filter_sets;
 mod index;
 mod levels;
@@ -56,6 +57,7 @@ mod shared;
 mod strategy;
 mod trie;
 
+pub use filter_index::{FilterIndex, Relation};
 pub use filter_sets::{covers, overlap};
 pub use index::SubscriptionIndex;
 pub use overlap::Match;

@@ -125,7 +125,7 @@ impl Affinity {
 }
 
 /// FNV-1a followed by `mix`, so that names that differ in their last digit get unrelated hashes.
-fn hash(bytes: &[u8]) -> u64 {
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))
 }

@@ -1,0 +1,304 @@
+//! Finds the filters of a list that may cover or overlap another filter, without reading the list.
+//!
+//! The list is divided into blocks of 64 filters. For each depth, the index has a bitmap of the
+//! filters with each literal level, with a wildcard, and so on; empty blocks are not stored. A search
+//! intersects the bitmaps for the levels of the wanted filter, starting with the shortest. It usually
+//! reads one block per level. At worst it reads every block per level, also if the wanted filter has
+//! wildcards, for which a trie would be traversed completely.
+//!
+//! Invariant: a search never omits a filter for which [`crate::covers`] or [`crate::overlap`] holds.
+//! It may return others, so the caller must compare each candidate.
+
+use crate::strategy::hash;
+
+const BLOCK_FILTERS: usize = u64::BITS as usize;
+/// A list up to this length has no bitmaps, and all of its filters are candidates.
+const UNINDEXED_MAX: usize = 16;
+/// Deeper levels are not indexed. This covers 64 levels and the end of the filter.
+const DEPTHS_MAX: usize = 65;
+
+/// How a filter of the list relates to the wanted one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// It matches every topic of the wanted filter, as in [`crate::covers`].
+    Covers,
+    /// It matches some topic of the wanted filter, as in [`crate::overlap`].
+    Overlaps,
+}
+
+/// An index of a list of topic filters, which the caller keeps.
+#[derive(Debug)]
+pub struct FilterIndex {
+    /// Sorted by key, and then by block.
+    words: Box<[Word]>,
+    filters: usize,
+    /// The number of indexed depths.
+    depths: usize,
+}
+
+/// The part of a bitmap for one block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Word {
+    key: u64,
+    block: usize,
+    bits: u64,
+}
+
+/// What a filter has at one depth, apart from a literal level. After `#`, a filter has every shape.
+#[derive(Clone, Copy, Debug)]
+enum Shape {
+    /// `#`, at this depth or before.
+    Open,
+    /// `+`.
+    Wildcard,
+    /// Any level that `+` can match [MQTT-4.7.2-1].
+    Level,
+    /// The end of the filter.
+    End,
+}
+
+const SHAPES: [Shape; 4] = [Shape::Open, Shape::Wildcard, Shape::Level, Shape::End];
+
+/// The union of two bitmaps, without the blocks that a search has passed.
+type Column<'a> = [&'a [Word]; 2];
+
+impl FilterIndex {
+    /// Indexes a list. O(levels of all filters · log filters).
+    #[must_use]
+    pub fn new(filters: &[&str]) -> Self {
+        let (mut words, mut depths) = (Vec::new(), 0);
+        if filters.len() > UNINDEXED_MAX {
+            let levels = filters.iter().map(|filter| filter.split('/').count());
+            depths = DEPTHS_MAX.min(levels.max().unwrap_or(0) + 1);
+            for (block, filters) in filters.chunks(BLOCK_FILTERS).enumerate() {
+                words.extend(words_of(block, filters, depths));
+            }
+            words.sort_unstable();
+        }
+        Self {
+            words: words.into(),
+            filters: filters.len(),
+            depths,
+        }
+    }
+
+    /// Returns the positions of the filters that may have `relation` to `wanted`, in ascending order.
+    pub fn candidates(&self, wanted: &str, relation: Relation) -> impl Iterator<Item = usize> {
+        let mut columns = self.columns(wanted, relation);
+        let (mut block, mut bits, mut next_block) = (0, 0_u64, 0);
+        let positions = std::iter::from_fn(move || {
+            if bits == 0 {
+                (block, bits) = intersect(&mut columns, next_block)?;
+                next_block = block + 1;
+            }
+            let offset = bits.trailing_zeros() as usize;
+            bits &= bits - 1;
+            Some(block * BLOCK_FILTERS + offset)
+        });
+        positions.take_while(|position| *position < self.filters)
+    }
+
+    /// Returns one column for each depth that restricts the search, the shortest first.
+    fn columns(&self, wanted: &str, relation: Relation) -> Vec<Column<'_>> {
+        let mut columns = Vec::new();
+        let mut levels = wanted.split('/');
+        for depth in 0..self.depths {
+            let of = |shape| self.bitmap(shape_key(depth, shape));
+            let level = levels.next();
+            let column: Column<'_> = match (level, relation) {
+                (None, _) => [of(Shape::End), &[]],
+                (Some("#"), Relation::Covers) => [of(Shape::Open), &[]],
+                (Some("#"), Relation::Overlaps) if depth > 0 => break,
+                (Some("#" | "+"), Relation::Overlaps) => [of(Shape::Level), &[]],
+                (Some("+"), Relation::Covers) => [of(Shape::Wildcard), &[]],
+                (Some(text), _) if is_hidden(depth, text) => {
+                    [self.bitmap(literal_key(depth, text)), &[]]
+                }
+                (Some(text), _) => [self.bitmap(literal_key(depth, text)), of(Shape::Wildcard)],
+            };
+            columns.push(column);
+            if matches!(level, None | Some("#")) {
+                break;
+            }
+        }
+        columns.sort_by_key(|[one, other]| one.len() + other.len());
+        columns
+    }
+
+    fn bitmap(&self, key: u64) -> &[Word] {
+        let start = self.words.partition_point(|word| word.key < key);
+        let end = self.words.partition_point(|word| word.key <= key);
+        self.words.get(start..end).unwrap_or_default()
+    }
+}
+
+/// Returns the first block from `block` on with filters that are in all columns, and those filters.
+fn intersect(columns: &mut [Column<'_>], mut block: usize) -> Option<(usize, u64)> {
+    'blocks: loop {
+        let mut bits = u64::MAX;
+        for column in &mut *columns {
+            let (found, found_bits) = seek(column, block)?;
+            bits &= found_bits;
+            if found > block || bits == 0 {
+                block = found.max(block + 1);
+                continue 'blocks;
+            }
+        }
+        return Some((block, bits));
+    }
+}
+
+/// Advances a column to its first block from `block` on, and returns that block and its filters.
+fn seek(column: &mut Column<'_>, block: usize) -> Option<(usize, u64)> {
+    for words in &mut *column {
+        // A search that reads every block advances by one word, which needs no binary search.
+        let passed = match words {
+            [first, ..] if first.block >= block => 0,
+            [_, second, ..] if second.block >= block => 1,
+            _ => words.partition_point(|word| word.block < block),
+        };
+        *words = words.get(passed..).unwrap_or_default();
+    }
+    match (column[0].first(), column[1].first()) {
+        (Some(one), Some(other)) if one.block == other.block => {
+            Some((one.block, one.bits | other.bits))
+        }
+        (Some(one), Some(other)) if one.block > other.block => Some((other.block, other.bits)),
+        (Some(first), _) | (None, Some(first)) => Some((first.block, first.bits)),
+        (None, None) => None,
+    }
+}
+
+/// Returns the words of one block, one for each key.
+fn words_of(block: usize, filters: &[&str], depths: usize) -> Vec<Word> {
+    let mut words = Vec::new();
+    let mut shapes = vec![[0_u64; SHAPES.len()]; depths];
+    for (offset, filter) in filters.iter().enumerate() {
+        let (bits, mut levels, mut is_open) = (1 << offset, filter.split('/'), false);
+        for (depth, [open, wildcard, any_level, end]) in shapes.iter_mut().enumerate() {
+            let level = levels.next();
+            is_open |= level == Some("#");
+            if is_open {
+                for shape in [open, wildcard, any_level, end] {
+                    *shape |= bits;
+                }
+                continue;
+            }
+            let Some(level) = level else {
+                *end |= bits;
+                break;
+            };
+            if !is_hidden(depth, level) {
+                *any_level |= bits;
+            }
+            if level == "+" {
+                *wildcard |= bits;
+            } else {
+                let key = literal_key(depth, level);
+                words.push(Word { key, block, bits });
+            }
+        }
+    }
+    for (depth, of_depth) in shapes.into_iter().enumerate() {
+        for (shape, bits) in SHAPES.into_iter().zip(of_depth) {
+            let key = shape_key(depth, shape);
+            words.extend((bits != 0).then_some(Word { key, block, bits }));
+        }
+    }
+    words.sort_unstable();
+    words.dedup_by(|word, kept| {
+        let is_same = word.key == kept.key;
+        if is_same {
+            kept.bits |= word.bits;
+        }
+        is_same
+    });
+    words
+}
+
+/// Returns whether no wildcard matches this level [MQTT-4.7.2-1].
+fn is_hidden(depth: usize, level: &str) -> bool {
+    depth == 0 && level.starts_with('$')
+}
+
+/// Keys that collide share a bitmap, which only adds candidates.
+fn literal_key(depth: usize, level: &str) -> u64 {
+    hash(level.as_bytes()).wrapping_add(depth as u64)
+}
+
+fn shape_key(depth: usize, shape: Shape) -> u64 {
+    (depth * SHAPES.len() + shape as usize) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{covers, overlap};
+
+    fn candidates(filters: &[String], wanted: &str, relation: Relation) -> Vec<usize> {
+        let filters: Vec<&str> = filters.iter().map(String::as_str).collect();
+        let index = FilterIndex::new(&filters);
+        index.candidates(wanted, relation).collect()
+    }
+
+    fn filter() -> impl Strategy<Value = String> {
+        let level = prop::sample::select(vec!["a", "b", "c", "+", "$s"]);
+        (vec(level, 0..5), any::<bool>()).prop_map(|(mut levels, is_open)| {
+            if is_open || levels.is_empty() {
+                levels.push("#");
+            }
+            levels.join("/")
+        })
+    }
+
+    proptest! {
+        /// The cost of a check depends on the absence of other candidates.
+        #[test]
+        fn the_candidates_are_exactly_the_related_filters(
+            filters in vec(filter(), UNINDEXED_MAX + 1..300),
+            wanted in filter(),
+        ) {
+            let related = |holds: fn(&str, &str) -> bool| {
+                Vec::from_iter((0..filters.len()).filter(|at| holds(&filters[*at], &wanted)))
+            };
+            prop_assert_eq!(candidates(&filters, &wanted, Relation::Covers), related(covers));
+            prop_assert_eq!(candidates(&filters, &wanted, Relation::Overlaps), related(overlap));
+        }
+    }
+
+    #[test]
+    fn every_filter_of_a_short_list_is_a_candidate() {
+        for count in [0, UNINDEXED_MAX] {
+            let filters = vec!["a".to_owned(); count];
+            assert_eq!(
+                candidates(&filters, "b", Relation::Covers),
+                Vec::from_iter(0..count)
+            );
+        }
+    }
+
+    #[test]
+    fn levels_beyond_the_indexed_depth_exclude_no_filter() {
+        for (depth, expected) in [(DEPTHS_MAX - 1, 1), (DEPTHS_MAX, 20)] {
+            let filters = Vec::from_iter((0..20).map(|n| format!("{}{n}", "a/".repeat(depth))));
+            let found = candidates(&filters, &filters[7], Relation::Covers);
+            assert!(found.contains(&7) && found.len() == expected, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_search_skips_to_the_block_of_its_filter() {
+        let filters = Vec::from_iter((0..25_000).map(|n| format!("site/{n}/status")));
+        assert_eq!(
+            candidates(&filters, "+/24000/#", Relation::Overlaps),
+            [24_000]
+        );
+        assert_eq!(
+            candidates(&filters, "+/+/other", Relation::Overlaps),
+            [0; 0]
+        );
+    }
+}
