@@ -6,6 +6,7 @@ mod cluster_security;
 pub(crate) mod credentials;
 mod generated_secrets;
 pub(crate) mod http_auth;
+mod large_policies;
 mod provider_keys;
 mod providers;
 mod revocation;

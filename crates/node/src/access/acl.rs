@@ -8,50 +8,82 @@
 //!   every topic that the filter could stand for.
 //! - A subscription is granted only if one allow rule covers every topic that it can match, or with
 //!   `auth.acl_wide_subscriptions` any of them. Denied topics are filtered out on delivery.
-//! - Results are not cached per topic. The cost of a check is linear in the connection's rules.
+//! - Results are not cached per topic. A check searches an index ([`router::FilterIndex`]), which
+//!   connections share except for the filters with `%u` or `%c` and the rules from `auth.http`.
 
+mod audiences;
 mod compare;
+#[cfg(test)]
+mod equivalence;
 mod history;
+mod list;
 mod rights;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use codec::TopicFilter;
 
-use crate::base::pattern::matches_pattern;
-use crate::config::{AclDefault, AclRule, Actions, Permission, Who, WideSubscriptions};
+use self::audiences::Audiences;
+use self::list::{Effect, Matching, Position, Rule, RuleList};
+use crate::config::{AclDefault, AclRule, Permission, WideSubscriptions};
 
 pub(crate) use crate::config::{ClientRule, QosSet, RuleTopic};
 pub(crate) use compare::RightsChange;
 pub(crate) use history::{AclHistory, EarlierRights, Withholding};
 pub(crate) use rights::{Grant, Rights};
 
+/// The number of lists that a connection shares with others. Its smaller lists are merged, so that a
+/// check does not become slower with each group of the client.
+const SHARED_LISTS_MAX: usize = 16;
+
 /// The ACL rules of a node in evaluation order, with the settings that affect their decisions.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Acl {
-    pub(crate) rules: Vec<AclRule>,
+    rules: Vec<AclRule>,
     pub(crate) default: AclDefault,
     pub(crate) wide_subscriptions: WideSubscriptions,
+    /// Derived from `rules`.
+    audiences: Audiences,
+}
+
+impl PartialEq for Acl {
+    fn eq(&self, other: &Self) -> bool {
+        self.rules == other.rules
+            && self.default == other.default
+            && self.wide_subscriptions == other.wide_subscriptions
+    }
 }
 
 impl Acl {
+    /// Indexes the rules.
+    pub(crate) fn new(
+        rules: Vec<AclRule>,
+        default: AclDefault,
+        wide_subscriptions: WideSubscriptions,
+    ) -> Self {
+        Self {
+            audiences: Audiences::new(&rules),
+            rules,
+            default,
+            wide_subscriptions,
+        }
+    }
+
     /// Returns an ACL that allows nothing.
     pub(crate) fn deny_all() -> Self {
-        Self {
-            rules: Vec::new(),
-            default: AclDefault::Deny,
-            wide_subscriptions: WideSubscriptions::Reject,
-        }
+        Self::new(Vec::new(), AclDefault::Deny, WideSubscriptions::Reject)
     }
 
     /// Returns an ACL with the default settings.
     #[cfg(test)]
     pub(crate) fn of(rules: Vec<AclRule>) -> Self {
-        Self {
-            rules,
-            default: AclDefault::AllowIfEmpty,
-            ..Self::deny_all()
-        }
+        Self::new(rules, AclDefault::AllowIfEmpty, WideSubscriptions::Reject)
+    }
+
+    /// Returns the rules in evaluation order.
+    pub(crate) fn rules(&self) -> &[AclRule] {
+        &self.rules
     }
 
     /// Returns whether there is nothing to enforce.
@@ -73,85 +105,60 @@ pub(crate) struct Subject<'a> {
     pub(crate) rules: &'a [ClientRule],
 }
 
-/// A rule compiled for one connection.
-#[derive(Debug, PartialEq, Eq)]
-struct Rule {
-    permission: Permission,
-    actions: Actions,
-    filters: Arc<[Box<str>]>,
-    matching: Matching,
-    qos: QosSet,
-    retain: Option<bool>,
+/// Returns the rules that apply to a client. The lists are ordered by their first rule.
+fn compile(acl: &Acl, subject: Subject<'_>) -> Box<[Arc<RuleList>]> {
+    let mut own: Vec<Rule> = subject.rules.iter().enumerate().map(own_rule).collect();
+    let mut lists = Vec::new();
+    for audience in acl.audiences.of(subject) {
+        lists.extend(audience.shared.iter().cloned());
+        own.extend(audience.templates.iter().map(|template| Rule {
+            filters: filters(template.effect.permission, &template.filters, subject),
+            ..*template
+        }));
+    }
+    if lists.len() > SHARED_LISTS_MAX {
+        lists.sort_by_key(|list| Reverse(list.filter_count()));
+        for list in lists.drain(SHARED_LISTS_MAX..) {
+            own.extend(list.rules().cloned());
+        }
+    }
+    lists.extend(RuleList::group(own));
+    lists.sort_by_key(|list| list.rules().next().map(|rule| rule.position));
+    lists.into()
 }
 
-/// How the filters of a rule are compared with a topic or a subscription.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Matching {
-    /// As topic filters.
-    Filter,
-    /// As plain text.
-    Exact,
-}
-
-/// Returns the rules that apply to a client, in order.
-fn compile(rules: &[AclRule], subject: Subject<'_>) -> Box<[Rule]> {
-    let own = subject.rules.iter().map(|rule| {
-        let (matching, filter) = match &rule.topic {
-            RuleTopic::Filter(filter) => (Matching::Filter, filter),
-            RuleTopic::Exact(text) => (Matching::Exact, text),
-        };
-        Rule {
+/// Converts a rule from `auth.http`.
+fn own_rule((index, rule): (usize, &ClientRule)) -> Rule {
+    let (matching, filter) = match &rule.topic {
+        RuleTopic::Filter(filter) => (Matching::Filter, filter),
+        RuleTopic::Exact(text) => (Matching::Exact, text),
+    };
+    Rule {
+        position: Position::Own(index),
+        effect: Effect {
             permission: rule.permission,
             actions: rule.actions,
-            filters: [filter.clone()].into(),
             matching,
             qos: rule.qos,
             retain: rule.retain,
-        }
-    });
-    let applicable = rules.iter().filter(|rule| applies_to(&rule.who, subject));
-    let general = applicable.map(|rule| Rule {
-        permission: rule.permission,
-        actions: rule.actions,
-        filters: filters(rule, subject),
-        matching: Matching::Filter,
-        qos: QosSet::ALL,
-        retain: None,
-    });
-    own.chain(general)
-        .filter(|rule| !rule.filters.is_empty())
-        .collect()
-}
-
-fn applies_to(who: &Who, subject: Subject<'_>) -> bool {
-    match who {
-        Who::All => true,
-        Who::Anonymous => subject.user.is_none(),
-        Who::User(pattern) => subject
-            .user
-            .is_some_and(|user| matches_pattern(pattern, user)),
-        Who::Client(pattern) => matches_pattern(pattern, subject.client_id),
-        Who::Group(name) => subject.groups.contains(name),
+        },
+        filters: [filter.clone()].into(),
     }
 }
 
-/// Returns the filters of a rule for one client. All clients share them unless they contain `%u` or
-/// `%c`.
-fn filters(rule: &AclRule, subject: Subject<'_>) -> Arc<[Box<str>]> {
-    let has_placeholder = |topic: &str| topic.contains("%u") || topic.contains("%c");
-    if !rule.topics.iter().any(|topic| has_placeholder(topic)) {
-        return Arc::clone(&rule.topics);
-    }
-    let own = rule.topics.iter().flat_map(|topic| {
-        if !has_placeholder(topic) {
-            return [Some(topic.clone()), None];
-        }
+fn has_placeholder(topic: &str) -> bool {
+    topic.contains("%u") || topic.contains("%c")
+}
+
+/// Returns the filters that topics with `%u` or `%c` stand for.
+fn filters(permission: Permission, topics: &[Box<str>], subject: Subject<'_>) -> Arc<[Box<str>]> {
+    let own = topics.iter().flat_map(|topic| {
         let own = substituted(topic, subject);
         // A name that starts with `$` must not reach `$SYS` or similar, unless the rule itself does.
         let is_ordinary = own
             .as_ref()
             .is_some_and(|own| !own.starts_with('$') || topic.starts_with('$'));
-        match rule.permission {
+        match permission {
             _ if is_ordinary => [own, None],
             Permission::Allow => [None, None],
             Permission::Deny => [own, Some(covering_filter(topic))],
@@ -193,7 +200,7 @@ fn substituted(topic: &str, subject: Subject<'_>) -> Option<Box<str>> {
 /// Returns a filter that covers every possible substitution of `%u` and `%c`.
 fn covering_filter(topic: &str) -> Box<str> {
     let levels = topic.split('/');
-    let fixed = levels.take_while(|level| !level.contains("%u") && !level.contains("%c"));
+    let fixed = levels.take_while(|level| !has_placeholder(level));
     let levels: Vec<&str> = fixed.chain(["#"]).collect();
     levels.join("/").into()
 }
@@ -201,6 +208,7 @@ fn covering_filter(topic: &str) -> Box<str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Actions, Who};
 
     pub(super) fn rule(
         permission: Permission,
@@ -254,12 +262,8 @@ mod tests {
 
     #[test]
     fn a_name_with_a_leading_dollar_sign_is_denied_but_not_allowed() {
-        let of = |permission, topic| {
-            filters(
-                &rule(permission, Who::All, "s", &[topic]),
-                subject(Some("$SYS"), "c"),
-            )
-            .join(" ")
+        let of = |permission, topic: &str| {
+            filters(permission, &[Box::from(topic)], subject(Some("$SYS"), "c")).join(" ")
         };
         assert_eq!(of(Permission::Allow, "%u/#"), "");
         assert_eq!(of(Permission::Deny, "%u/#"), "$SYS/# #");

@@ -11,7 +11,7 @@
 //! A name may start with a space, or contain a space followed by `#`. Because that is ambiguous,
 //! the name is banned both as written and with the whitespace and the comment removed.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -26,8 +26,29 @@ use crate::error::CredentialsError;
 pub(crate) struct Bans {
     clients: HashSet<Box<str>>,
     users: HashSet<Box<str>>,
-    networks: Vec<IpNet>,
+    networks: HashSet<IpNet>,
+    prefix_lengths: PrefixLengths,
     lines: usize,
+}
+
+/// The prefix lengths of banned networks. An address is in one network of each length, so that a
+/// check does not depend on the number of bans.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PrefixLengths(BTreeSet<u8>);
+
+impl PrefixLengths {
+    pub(super) fn insert(&mut self, network: IpNet) {
+        self.0.insert(network.prefix_len());
+    }
+
+    /// Returns the networks of these lengths that contain `address`, the widest first.
+    pub(super) fn networks_of(&self, address: IpAddr) -> impl Iterator<Item = IpNet> {
+        let network = move |length: &u8| IpNet::new(address.to_canonical(), *length).ok();
+        self.0
+            .iter()
+            .filter_map(network)
+            .map(|network| network.trunc())
+    }
 }
 
 impl Bans {
@@ -56,7 +77,11 @@ impl Bans {
         match kind.trim_end().to_ascii_lowercase().as_str() {
             "client" => self.clients.extend(variants),
             "user" => self.users.extend(variants),
-            "net" => self.networks.push(network(name)?),
+            "net" => {
+                let network = network(name)?.trunc();
+                self.networks.insert(network);
+                self.prefix_lengths.insert(network);
+            }
             _ => return Err(LineError::BanSyntax),
         }
         self.lines = self.lines.saturating_add(1);
@@ -79,10 +104,8 @@ impl Bans {
     /// Returns whether a client identifier or an address is banned.
     pub(super) fn has_client(&self, client_id: &str, address: Option<IpAddr>) -> bool {
         let is_in = |address: IpAddr| {
-            let address = address.to_canonical();
-            self.networks
-                .iter()
-                .any(|network| network.contains(&address))
+            let mut networks = self.prefix_lengths.networks_of(address);
+            networks.any(|network| self.networks.contains(&network))
         };
         self.clients.contains(client_id) || address.is_some_and(is_in)
     }

@@ -9,12 +9,14 @@ use ipnet::IpNet;
 use raft_store::Settings;
 use serde::{Deserialize, Serialize};
 
+use crate::access::bans::PrefixLengths;
 use crate::base::network;
 use crate::base::timestamp::millis;
 
 pub(crate) const PREFIX: &str = "ban/";
+const NETWORK_PREFIX: &str = "ban/net:";
 /// The longest client ID or username that can be banned.
-const NAME_BYTES_MAX: usize = 65_000;
+pub(crate) const NAME_BYTES_MAX: usize = 65_000;
 
 /// Who is banned.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,13 +92,25 @@ pub(crate) fn starting_at<'a>(
     all.filter_map(|(target, setting)| Some((Target::parse(target)?, Terms::read(&setting.value))))
 }
 
-/// Returns the banned networks, which cannot be found by name.
-pub(crate) fn networks(settings: &Settings) -> Vec<IpNet> {
-    let networks = starting_at(settings, "net:").map_while(|(target, _)| match target {
-        Target::Network(network) => Some(network),
-        Target::Client(_) | Target::User(_) => None,
+/// Adds the prefix lengths of the networks that were banned since `before`. The length of a removed
+/// ban remains, which costs a check one more lookup.
+pub(super) fn add_prefix_lengths(lengths: &mut PrefixLengths, before: &Settings, after: &Settings) {
+    let first = Utf8::try_from(NETWORK_PREFIX).unwrap_or_default();
+    let names = after.changed_since(before).unwrap_or_else(|| {
+        let names = after.range(first..).map(|(name, _)| name);
+        names
+            .take_while(|name| name.as_str().starts_with(NETWORK_PREFIX))
+            .collect()
     });
-    networks.collect()
+    for name in names {
+        if let Some(network) = name
+            .as_str()
+            .strip_prefix(NETWORK_PREFIX)
+            .and_then(network::parse)
+        {
+            lengths.insert(network);
+        }
+    }
 }
 
 /// Returns the first of these bans that exists and is in force.
@@ -125,5 +139,31 @@ mod tests {
         for text in ["net:example.com", "client:", "meter-7", "host:a"] {
             assert_eq!(Target::parse(text), None, "{text}");
         }
+    }
+
+    #[test]
+    fn banned_networks_are_found_after_a_change_and_after_a_snapshot() {
+        let ban = |text| {
+            let (version, value) = (1, bytes::Bytes::from_static(b"{}"));
+            (
+                Target::parse(text).unwrap().setting(),
+                Some(raft_store::Setting { version, value }),
+            )
+        };
+        let mut before = Settings::default();
+        before.change([ban("net:10.0.0.0/8"), ban("user:a")]);
+        let mut after = before.clone();
+        after.change([ban("net:10.1.2.0/24"), ban("net:2001:db8::/48")]);
+        let networks = |before: &Settings| {
+            let mut lengths = PrefixLengths::default();
+            add_prefix_lengths(&mut lengths, before, &after);
+            let networks = lengths.networks_of("::ffff:10.1.2.3".parse().unwrap());
+            Vec::from_iter(networks.map(|network| network.to_string()))
+        };
+        assert_eq!(networks(&before), ["10.1.2.0/24"]);
+        assert_eq!(
+            networks(&Settings::default()),
+            ["10.0.0.0/8", "10.1.2.0/24"]
+        );
     }
 }

@@ -6,11 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use raft_store::Settings;
 
 use crate::access::acl::{Acl, AclHistory};
-use crate::access::bans::Bans;
+use crate::access::bans::{Bans, PrefixLengths};
 use crate::access::cluster_bans::{self, Target, Terms};
 use crate::access::http_auth::LoginService;
 use crate::access::jwt::Tokens;
@@ -44,8 +43,8 @@ pub(crate) struct AccessPolicy {
     /// Authenticates the users that the broker does not know.
     pub(crate) service: Option<Arc<LoginService>>,
     bans: Arc<Bans>,
-    /// The networks of the cluster's bans. Derived from the settings.
-    banned_networks: Arc<[IpNet]>,
+    /// The prefix lengths of the cluster's banned networks. Derived from the settings.
+    prefix_lengths: PrefixLengths,
     /// The rules of `[[acl]]`, in order.
     configured: Arc<[AclRule]>,
     /// All rules: those of `[[acl]]`, then those of the cluster.
@@ -84,13 +83,13 @@ impl AccessPolicy {
             scram: scram.transpose()?.map(Arc::new),
             service: service.transpose()?.map(Arc::new),
             bans: Arc::new(bans.transpose()?.unwrap_or_default()),
-            banned_networks: Arc::default(),
+            prefix_lengths: PrefixLengths::default(),
             configured: rules.into(),
-            acl: Arc::new(Acl {
-                rules: rules.to_vec(),
-                default: auth.acl_default,
-                wide_subscriptions: auth.acl_wide_subscriptions,
-            }),
+            acl: Arc::new(Acl::new(
+                rules.to_vec(),
+                auth.acl_default,
+                auth.acl_wide_subscriptions,
+            )),
             grace: auth.acl_grace,
             shares_logins: auth.share_logins,
             history: AclHistory::new(),
@@ -110,7 +109,7 @@ impl AccessPolicy {
         let mut next = self.clone();
         next.users.settings = Arc::clone(settings);
         next.tokens = next.tokens.map(|it| it.with_settings(settings));
-        next.banned_networks = cluster_bans::networks(settings).into();
+        cluster_bans::add_prefix_lengths(&mut next.prefix_lengths, &self.users.settings, settings);
         if ClusterUser::have_other_groups(&self.users.settings, settings) {
             next.history.record_unknown();
         }
@@ -127,7 +126,7 @@ impl AccessPolicy {
         loaded.tokens = loaded
             .tokens
             .map(|it| it.with_settings(&self.users.settings));
-        loaded.banned_networks = Arc::clone(&self.banned_networks);
+        loaded.prefix_lengths = self.prefix_lengths.clone();
         loaded.history = self.history.clone();
         loaded.first_user.clone_from(&self.first_user);
         loaded.has_certificate_users = self.has_certificate_users;
@@ -156,11 +155,8 @@ impl AccessPolicy {
 
     /// Returns the ACL that this node has if the cluster stores these rules.
     pub(crate) fn acl_with(&self, stored: Vec<AclRule>) -> Acl {
-        Acl {
-            rules: self.configured.iter().cloned().chain(stored).collect(),
-            default: self.acl.default,
-            wide_subscriptions: self.acl.wide_subscriptions,
-        }
+        let rules = self.configured.iter().cloned().chain(stored).collect();
+        Acl::new(rules, self.acl.default, self.acl.wide_subscriptions)
     }
 
     /// Returns the `[[acl]]` rules.
@@ -234,13 +230,13 @@ impl AccessPolicy {
         user: Option<&str>,
         address: Option<IpAddr>,
     ) -> Option<(Target, Terms)> {
-        let has_address =
-            |network: &&IpNet| address.is_some_and(|it| network.contains(&it.to_canonical()));
-        let networks = self.banned_networks.iter().filter(has_address);
+        let networks = address
+            .into_iter()
+            .flat_map(|it| self.prefix_lengths.networks_of(it));
         let targets = [Target::Client(client_id.to_owned())]
             .into_iter()
             .chain(user.map(|user| Target::User(user.to_owned())))
-            .chain(networks.copied().map(Target::Network));
+            .chain(networks.map(Target::Network));
         cluster_bans::find(&self.users.settings, targets)
     }
 
@@ -271,7 +267,7 @@ impl AccessPolicy {
             scram_users = self.scram.as_ref().map(|scram| scram.len()),
             token_keys = self.tokens.as_ref().map(|tokens| tokens.len()),
             bans = self.bans.len(),
-            rules = self.acl.rules.len(),
+            rules = self.acl.rules().len(),
             "{message}"
         );
         for warning in rule_warnings(&[], self.configured_rules()) {

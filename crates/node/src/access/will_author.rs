@@ -282,7 +282,7 @@ impl WillCheck<'_> {
             // The rules of the service precede all others.
             return Ok(());
         }
-        let named = self.policy.acl.rules.iter().filter_map(|rule| {
+        let named = self.policy.acl.rules().iter().filter_map(|rule| {
             let Who::Group(group) = &rule.who else {
                 return None;
             };

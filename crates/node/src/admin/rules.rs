@@ -11,7 +11,7 @@ use super::problem::Problem;
 use super::request::{NoParams, Params, read_json};
 use super::response::{Reply, ok};
 use super::rules_preview::{self, Scope};
-use crate::access::rules;
+use crate::access::{AccessPolicy, rules};
 use crate::api::UnknownFields;
 use crate::api::rules::{NewRules, Rule, Rules, RulesPreview, RulesReplaced};
 use crate::cluster::change_error::ChangeError;
@@ -48,7 +48,7 @@ pub(super) async fn replace(
 ) -> Reply<RulesReplaced> {
     let broker = &state.cluster()?.broker;
     let new = Validated::read(request).await?;
-    let warnings = rule_warnings(broker.access().configured_rules(), &new.rules);
+    let warnings = new.warnings(broker.access()).await?;
     let value = (!new.rules.is_empty()).then_some(&new.value);
     let replace = |settings: &Settings| {
         new.check_version(settings)?;
@@ -75,7 +75,7 @@ pub(super) async fn preview(
     let peers = cluster.preview_rules(&new.value).await;
     let responded = peers.iter().filter(|(_, part)| part.is_some());
     let scope = Scope::Except(responded.map(|(node, _)| *node).collect());
-    let warnings = rule_warnings(access.configured_rules(), &new.rules);
+    let warnings = new.warnings(access).await?;
     let total = rules_preview::scan(&cluster.broker, new.rules, scope).await;
     let mut total = total.map_err(|busy| Problem::unavailable(busy.to_string()))?;
     for (node, part) in peers {
@@ -114,8 +114,16 @@ impl Validated {
         })
     }
 
+    /// Many rules can overlap with many others, so this runs outside the runtime's threads.
+    async fn warnings(&self, policy: Arc<AccessPolicy>) -> Result<Vec<String>, Problem> {
+        let rules = self.rules.clone();
+        let find = move || rule_warnings(policy.configured_rules(), &rules);
+        let found = tokio::task::spawn_blocking(find).await;
+        found.map_err(|_stopping| Problem::internal())
+    }
+
     fn check_version(&self, settings: &Settings) -> Result<(), ChangeError> {
-        let (_, version) = rules::rule_texts(settings);
+        let version = settings.get(&rules::setting()).map_or(0, |it| it.version);
         if self.version.is_some_and(|known| known != version) {
             return Err(ChangeError::RulesChanged);
         }

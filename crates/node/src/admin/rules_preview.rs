@@ -176,6 +176,10 @@ impl Scan<'_> {
                 .push(view.client_id.as_str().to_owned());
         }
         for subscription @ (filter, _) in &subscriptions {
+            if self.started.elapsed() > SCAN_TIMEOUT {
+                self.preview.is_estimate = true;
+                break;
+            }
             let is_suspended = is_suspended(subscription);
             self.preview.shared_subscriptions += u64::from(is_suspended);
             self.preview.subscriptions +=

@@ -33,8 +33,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const USERS_MAX: usize = 200_000;
 /// Maximum number of traces, including expired ones.
 const TRACES_MAX: usize = 10_000;
-/// Maximum number of bans. Each CONNECT is compared with all banned networks.
-const BANS_MAX: usize = 10_000;
+/// Maximum number of bans, including expired ones.
+pub(crate) const BANS_MAX: usize = 10_000;
 
 /// New values by name; `None` removes the setting.
 pub(crate) type Wanted = BTreeMap<Utf8, Option<Bytes>>;
@@ -186,10 +186,7 @@ fn grows_beyond(settings: &Settings, wanted: &Wanted, prefix: &str, max: usize) 
             (true, Some(_)) | (false, None) => {}
         }
     }
-    let count = || settings.keys().filter(|name| has_prefix(name)).count();
-    let exceeds = |count: usize| count + added - removed > max;
-    // Counting is linear, so do it only near the limit.
-    added > removed && exceeds(settings.len()) && exceeds(count())
+    added > removed && settings.count(prefix) + added - removed > max
 }
 
 fn version(settings: &Settings, name: &Utf8) -> u64 {
@@ -213,7 +210,7 @@ fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
 pub(crate) async fn warn_without_rules(broker: Arc<Broker>) {
     broker.wait_until_serving().await;
     let acl = &broker.access().acl;
-    if acl.rules.is_empty() && !acl.allows_everything() {
+    if acl.rules().is_empty() && !acl.allows_everything() {
         tracing::warn!(
             "no ACL rules exist and auth.acl_default is \"deny\": clients cannot publish or \
              subscribe until you add one with `holdfast rules add` or [[acl]]"

@@ -65,7 +65,7 @@ impl RuleText {
 }
 
 /// The clients that a rule applies to.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Who {
     /// `"all"`: every client, anonymous ones included.
     All,
@@ -81,7 +81,7 @@ pub(crate) enum Who {
 }
 
 /// Whether a rule allows or denies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Permission {
     /// The rule allows what it matches.
     Allow,
@@ -90,7 +90,7 @@ pub(crate) enum Permission {
 }
 
 /// The actions that a rule applies to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Actions {
     /// PUBLISH, and the will message in CONNECT.
     pub(crate) publish: bool,

@@ -26,7 +26,7 @@ pub(crate) enum RuleTopic {
 }
 
 /// A set of QoS levels.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct QosSet(u8);
 
 impl QosSet {
@@ -34,18 +34,6 @@ impl QosSet {
 
     pub(crate) fn contains(self, qos: Qos) -> bool {
         self.0 & bit(qos) != 0
-    }
-
-    pub(crate) fn intersects(self, other: Self) -> bool {
-        self.0 & other.0 != 0
-    }
-
-    pub(crate) fn without(self, other: Self) -> Self {
-        Self(self.0 & !other.0)
-    }
-
-    pub(crate) fn is_empty(self) -> bool {
-        self.0 == 0
     }
 }
 

@@ -152,7 +152,7 @@ impl Client {
 
     /// Records a rejected PUBLISH or SUBSCRIBE for operators, with the ACL rule that decided.
     pub(super) fn record_refusal(&self, action: RefusedAction, topic: &str, reason: LossCause) {
-        let (client_id, is_publish) = (self.client_id.as_str(), action == RefusedAction::Publish);
+        let is_publish = action == RefusedAction::Publish;
         let actions = Actions {
             publish: is_publish,
             subscribe: !is_publish,
@@ -161,14 +161,10 @@ impl Client {
         if reason != LossCause::Acl {
             return refusals::record(rejection, None);
         }
-        refusals::record_lazily(
-            rejection,
-            self.rights.denying_filters(actions, topic),
-            || {
-                let subject = self.principal.subject(client_id);
-                Some(self.policy.acl.explain_denial(subject, actions, topic))
-            },
-        );
+        let denial = self.rights.denial(actions, topic);
+        refusals::record_lazily(rejection, denial, || {
+            Some(self.policy.acl.explain_denial(denial))
+        });
     }
 
     /// Records any rejection for `holdfast refusals`.

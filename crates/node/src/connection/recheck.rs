@@ -49,11 +49,11 @@ impl Connection {
         if !client.principal.update_groups(policy) && Arc::ptr_eq(&policy.acl, &previous.acl) {
             return Ok(());
         }
+        // Equal rights are replaced too, because they refer to the rules of their own ACL.
         let rights = client.principal.rights(policy, client_id);
-        if rights == client.rights {
+        if std::mem::replace(&mut client.rights, rights) == client.rights {
             return Ok(());
         }
-        client.rights = rights;
         if client
             .will
             .as_ref()

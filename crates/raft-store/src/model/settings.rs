@@ -1,11 +1,17 @@
 //! PURE. Replicated settings: named values that operators change at run time.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeFrom;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::Utf8;
 use rpds::RedBlackTreeMapSync;
+
+/// The number of recent changes whose names are kept.
+const CHANGES_MAX: usize = 64;
+/// The number of names that are kept of the changes before the last one.
+const NAMES_MAX: usize = 4_096;
 
 /// A value that an operator has set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +29,10 @@ pub struct Settings {
     by_name: RedBlackTreeMapSync<Utf8, Setting>,
     /// Its address identifies this content: copies share it until they change.
     revision: Arc<()>,
-    last_change: Option<Change>,
+    /// The latest changes, newest first.
+    changes: VecDeque<Change>,
+    /// The number of names by their text up to and including the first `/`.
+    counts: BTreeMap<Box<str>, usize>,
 }
 
 /// How settings differ from their predecessor.
@@ -31,8 +40,8 @@ pub struct Settings {
 struct Change {
     /// The revision of the predecessor.
     from: Arc<()>,
-    /// The settings of the predecessor that were replaced or removed.
-    replaced: Arc<[Utf8]>,
+    /// The settings that were added, replaced or removed.
+    names: Arc<[Utf8]>,
 }
 
 impl Settings {
@@ -70,39 +79,67 @@ impl Settings {
         self.by_name.range(names)
     }
 
+    /// Returns the number of names that start with `prefix`, whose only `/` must be at its end.
+    #[must_use]
+    pub fn count(&self, prefix: &str) -> usize {
+        self.counts.get(prefix).copied().unwrap_or(0)
+    }
+
     /// Sets and removes settings, as one change. `None` removes a setting.
     pub fn change(&mut self, changes: impl IntoIterator<Item = (Utf8, Option<Setting>)>) {
-        let mut replaced = Vec::new();
+        let mut names = Vec::new();
         for (name, setting) in changes {
-            if self.contains_key(&name) {
-                replaced.push(name.clone());
-            }
+            let before = self.len();
             match setting {
-                Some(setting) => self.by_name.insert_mut(name, setting),
+                Some(setting) => self.by_name.insert_mut(name.clone(), setting),
                 None => {
                     self.by_name.remove_mut(&name);
                 }
             }
+            let (after, prefix) = (self.len(), name.as_str().split_inclusive('/').next());
+            if let Some(prefix) = prefix.filter(|it| it.ends_with('/')) {
+                let count = self.counts.entry(prefix.into()).or_default();
+                *count = *count + after - before;
+            }
+            names.push(name);
         }
-        self.last_change = Some(Change {
+        let mut older_names = 0;
+        self.changes.truncate(CHANGES_MAX - 1);
+        self.changes.retain(|older| {
+            older_names += older.names.len();
+            older_names <= NAMES_MAX
+        });
+        self.changes.push_front(Change {
             from: std::mem::take(&mut self.revision),
-            replaced: replaced.into(),
+            names: names.into(),
         });
     }
 
+    /// Returns the names that were added, replaced or removed since `before`, possibly repeated.
+    /// Returns `None` unless `before` is one of the recent predecessors.
+    #[must_use]
+    pub fn changed_since(&self, before: &Self) -> Option<Vec<&Utf8>> {
+        if Arc::ptr_eq(&self.revision, &before.revision) {
+            return Some(Vec::new());
+        }
+        let is_first = |change: &Change| Arc::ptr_eq(&change.from, &before.revision);
+        let since = self
+            .changes
+            .range(..=self.changes.iter().position(is_first)?);
+        Some(since.flat_map(|change| &*change.names).collect())
+    }
+
     /// Returns the settings of `before` that are replaced or removed in `self`. The cost is
-    /// proportional to the change if `before` is the direct predecessor, and linear otherwise.
+    /// proportional to the changes if `before` is a recent predecessor, and linear otherwise.
     #[must_use]
     pub fn replaced_since<'a>(&self, before: &'a Self) -> Vec<(&'a Utf8, &'a Setting)> {
-        if Arc::ptr_eq(&self.revision, &before.revision) {
-            return Vec::new();
-        }
-        if let Some(change) = &self.last_change
-            && Arc::ptr_eq(&change.from, &before.revision)
-        {
-            let names = change.replaced.iter();
-            let replaced = names.filter_map(|name| before.by_name.get_key_value(name));
-            return replaced.collect();
+        if let Some(mut names) = self.changed_since(before) {
+            names.sort_unstable();
+            names.dedup();
+            let old = names
+                .into_iter()
+                .filter_map(|name| before.by_name.get_key_value(name));
+            return old.collect();
         }
         let mut current = self.by_name.iter().peekable();
         let is_replaced = |old: &(&Utf8, &Setting)| {
@@ -124,10 +161,9 @@ impl Eq for Settings {}
 
 impl FromIterator<(Utf8, Setting)> for Settings {
     fn from_iter<I: IntoIterator<Item = (Utf8, Setting)>>(settings: I) -> Self {
-        Self {
-            by_name: settings.into_iter().collect(),
-            ..Self::default()
-        }
+        let mut all = Self::default();
+        all.change(settings.into_iter().map(|(name, it)| (name, Some(it))));
+        all
     }
 }
 
@@ -178,5 +214,33 @@ mod tests {
         let (old, new) = (before.get(&name).unwrap(), after.get(&name).unwrap());
         assert!(std::ptr::eq(old, new));
         assert_eq!(after, changed(&Settings::default(), &[("a", 1), ("b", 2)]));
+    }
+
+    #[test]
+    fn names_are_counted_by_their_prefix() {
+        let first = changed(
+            &Settings::default(),
+            &[("u/a", 1), ("u/b/c", 1), ("u", 1), ("b/a", 1)],
+        );
+        let second = changed(&first, &[("u/a", 2), ("u/x", 0), ("b/a", 0), ("u/d", 2)]);
+        assert_eq!((first.count("u/"), first.count("b/")), (2, 1));
+        assert_eq!((second.count("u/"), second.count("b/")), (3, 0));
+    }
+
+    #[test]
+    fn a_bounded_number_of_changes_and_names_is_kept() {
+        let first = changed(&Settings::default(), &[("a", 1), ("b", 1)]);
+        let mut last = first.clone();
+        for _ in 0..CHANGES_MAX {
+            last = changed(&last, &[("b", 2)]);
+        }
+        assert_eq!(last.changed_since(&first).unwrap().len(), CHANGES_MAX);
+        last = changed(&last, &[("c", 3)]);
+        assert_eq!(last.changed_since(&first), None);
+        assert_eq!(replaced(&first, &last), ["b"]);
+
+        let large = changed(&first, &vec![("c", 2); NAMES_MAX + 1]);
+        assert!(large.changed_since(&first).is_some());
+        assert_eq!(changed(&large, &[("d", 3)]).changed_since(&first), None);
     }
 }

@@ -4,9 +4,10 @@
 //! is checked for each intersection of a changed filter with at most one other filter.
 
 use codec::{Qos, TopicFilter, TopicName};
-use router::overlap;
+use router::{Relation, overlap};
 
 use super::Rights;
+use super::list::{Rule, RuleList};
 
 /// The level that stands for `+` in a sample topic.
 const ANY_LEVEL: &str = "\u{fffd}";
@@ -58,11 +59,12 @@ impl RightsChange<'_> {
 
     /// Returns the filters in which the decisions may differ.
     fn regions(self) -> impl Iterator<Item = String> {
-        let before = self.before.rules.as_deref().unwrap_or_default();
-        let after = self.after.rules.as_deref().unwrap_or_default();
+        let (before, after) = (in_order(self.before), in_order(self.after));
         // A common prefix and suffix decide the same.
-        let same = |(one, other): &(_, _)| one == other;
-        let start = before.iter().zip(after).take_while(same).count();
+        let same = |(one, other): &(&&Rule, &&Rule)| {
+            one.effect == other.effect && one.filters == other.filters
+        };
+        let start = before.iter().zip(&after).take_while(same).count();
         let (old, new) = (before.iter().skip(start), after.iter().skip(start));
         let end = old
             .clone()
@@ -71,20 +73,28 @@ impl RightsChange<'_> {
             .take_while(same)
             .count();
         let changed = old.rev().skip(end).chain(new.rev().skip(end));
-        let changed = changed.flat_map(|rule| rule.filters.iter().map(|filter| &**filter));
+        let changed: Vec<&Rule> = changed.copied().collect();
+        let changed = changed
+            .into_iter()
+            .flat_map(|rule| rule.filters.iter().map(|filter| &**filter));
         let has_other_default = self.before.are_limited() != self.after.are_limited();
         let defaults = ["#", "$SYS/#"]
             .into_iter()
             .filter(move |_| has_other_default);
         defaults.chain(changed).flat_map(move |changed| {
-            let others = before
-                .iter()
-                .chain(after)
-                .flat_map(|rule| rule.filters.iter());
-            let parts = others.filter_map(move |other| intersection(changed, other));
+            let lists = self.before.lists().chain(self.after.lists());
+            let others = lists.flat_map(move |list| list.candidates(changed, Relation::Overlaps));
+            let parts = others.filter_map(move |(_, other)| intersection(changed, other));
             [changed.to_owned()].into_iter().chain(parts)
         })
     }
+}
+
+/// Returns the rules of a client in evaluation order.
+fn in_order(rights: &Rights) -> Vec<&Rule> {
+    let mut rules: Vec<&Rule> = rights.lists().flat_map(RuleList::rules).collect();
+    rules.sort_by_key(|rule| rule.position);
+    rules
 }
 
 /// Returns the filter that matches the topics that both filters match, if there are any.

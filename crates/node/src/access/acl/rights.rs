@@ -1,17 +1,30 @@
 //! Checks publishes, deliveries and subscriptions against the ACL rules of one connection.
 
-use codec::{Qos, TopicFilter, TopicName, Will};
-use router::{covers, overlap};
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
-use super::{Acl, Matching, QosSet, Rule, Subject, compile};
-use crate::config::{Actions, Permission, RuleText, WideSubscriptions};
+use codec::{Qos, TopicFilter, TopicName, Will};
+
+use super::list::{Effect, Position, RuleList};
+use super::{Acl, Subject, compile};
+use crate::config::{AclRule, Actions, Permission, RuleText, WideSubscriptions};
+
+/// The number of topics that the explanation of a denial quotes.
+const EXPLAINED_TOPICS_MAX: usize = 64;
 
 /// The permissions of one connection, valid until the ACL rules change.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Rights {
     /// `None` allows everything.
-    pub(super) rules: Option<Box<[Rule]>>,
+    lists: Option<Box<[Arc<RuleList>]>>,
     wide_subscriptions: WideSubscriptions,
+}
+
+/// The rule that has denied an action. Its hash does not depend on the rules of other clients.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Denial<'a> {
+    list: &'a RuleList,
+    pub(super) position: Position,
 }
 
 /// The result of authorizing a subscription.
@@ -28,7 +41,7 @@ pub(crate) enum Grant {
 impl Rights {
     /// Permissions without any limit.
     pub(crate) const ALL: Self = Self {
-        rules: None,
+        lists: None,
         wide_subscriptions: WideSubscriptions::Reject,
     };
 
@@ -38,29 +51,26 @@ impl Rights {
             return Self::ALL;
         }
         Self {
-            rules: Some(compile(&acl.rules, subject)),
+            lists: Some(compile(acl, subject)),
             wide_subscriptions: acl.wide_subscriptions,
         }
     }
 
     /// Returns whether anything may be denied.
     pub(crate) fn are_limited(&self) -> bool {
-        self.rules.is_some()
+        self.lists.is_some()
     }
 
     /// Returns whether the client may publish a message.
     pub(crate) fn may_publish(&self, topic: &TopicName, qos: Qos, retain: bool) -> bool {
-        let Some(rules) = &self.rules else {
-            return true;
+        let applies = |effect: &Effect| {
+            effect.actions.publish
+                && effect.qos.contains(qos)
+                && effect.retain.is_none_or(|wanted| wanted == retain)
         };
-        let is_match = |rule: &&Rule| {
-            rule.actions.publish
-                && rule.qos.contains(qos)
-                && rule.retain.is_none_or(|wanted| wanted == retain)
-                && rule.covers(topic.as_str())
-        };
-        let first = rules.iter().find(is_match);
-        first.is_some_and(|rule| rule.permission == Permission::Allow)
+        let first = self.first(applies, |list| list.first_covering(topic.as_str()));
+        !self.are_limited()
+            || first.is_some_and(|(_, list)| list.effect.permission == Permission::Allow)
     }
 
     /// Returns whether the client may publish a Will Message.
@@ -71,32 +81,34 @@ impl Rights {
     /// Returns whether the client may receive messages on a topic, which it may if it can subscribe
     /// to them at any QoS.
     pub(crate) fn may_receive(&self, topic: &TopicName) -> bool {
-        let Some(rules) = &self.rules else {
-            return true;
-        };
-        let topic = topic.as_str();
-        let mut undecided = QosSet::ALL;
-        for rule in rules.iter().filter(|rule| rule.actions.subscribe) {
-            match rule.permission {
-                Permission::Allow if rule.reaches(topic) && rule.qos.intersects(undecided) => {
-                    return true;
+        // The first rule that matches, for each QoS.
+        let mut firsts =
+            [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce].map(|qos| (qos, None));
+        for list in self.lists().filter(|list| list.effect.actions.subscribe) {
+            let found = match list.effect.permission {
+                Permission::Allow => list.first_reaching(topic.as_str()),
+                Permission::Deny => list.first_covering(topic.as_str()),
+            };
+            let Some(position) = found else { continue };
+            for (qos, first) in &mut firsts {
+                if list.effect.qos.contains(*qos) && first.is_none_or(|(known, _)| position < known)
+                {
+                    *first = Some((position, list.effect.permission));
                 }
-                Permission::Deny if rule.covers(topic) => undecided = undecided.without(rule.qos),
-                Permission::Allow | Permission::Deny => {}
-            }
-            if undecided.is_empty() {
-                break;
             }
         }
-        false
+        !self.are_limited()
+            || firsts
+                .iter()
+                .any(|(_, first)| matches!(first, Some((_, Permission::Allow))))
     }
 
     /// Returns `false` if no rule allows the client to receive anything.
     pub(crate) fn may_receive_some(&self) -> bool {
-        let allows = |rule: &Rule| rule.actions.subscribe && rule.permission == Permission::Allow;
-        self.rules
-            .as_ref()
-            .is_none_or(|rules| rules.iter().any(allows))
+        let allows = |list: &RuleList| {
+            list.effect.actions.subscribe && list.effect.permission == Permission::Allow
+        };
+        !self.are_limited() || self.lists().any(allows)
     }
 
     /// Authorizes a subscription. A shared subscription is checked by the filter after its share
@@ -111,103 +123,125 @@ impl Rights {
         }
     }
 
-    /// Returns the filters of the first rule that denies one of `actions` on a topic or a filter.
-    pub(crate) fn denying_filters(&self, actions: Actions, topic: &str) -> Option<&[Box<str>]> {
-        let mut rules = self.rules.iter().flatten();
-        Some(&rules.find(|rule| rule.denies(actions, topic))?.filters)
+    /// Returns the first rule that denies one of `actions` on a topic or a filter.
+    pub(crate) fn denial(&self, actions: Actions, topic: &str) -> Option<Denial<'_>> {
+        let shared = topic.strip_prefix("$share/").filter(|_| actions.subscribe);
+        let shared = shared.and_then(|rest| rest.split_once('/'));
+        let denies = |effect: &Effect| {
+            let has_action = (effect.actions.publish && actions.publish)
+                || (effect.actions.subscribe && actions.subscribe);
+            effect.permission == Permission::Deny && has_action
+        };
+        let (position, list) = self.first(denies, |list| match shared {
+            // A shared subscription is rejected if any part of it is denied.
+            Some((_, filter)) => list.first_overlapping(filter),
+            None => list.first_covering(topic),
+        })?;
+        Some(Denial { list, position })
+    }
+
+    pub(super) fn lists(&self) -> impl Iterator<Item = &RuleList> {
+        self.lists.iter().flatten().map(|list| &**list)
     }
 
     fn grant_ordinary(&self, filter: &str, qos: Qos) -> Grant {
-        let Some(rules) = &self.rules else {
+        if !self.are_limited() {
             return Grant::Full;
+        }
+        let applies = |effect: &Effect| effect.actions.subscribe && effect.qos.contains(qos);
+        let decisive = self.first(applies, |list| list.first_covering(filter));
+        let has_earlier_part = |permission| {
+            let has_permission =
+                |effect: &Effect| applies(effect) && effect.permission == permission;
+            let part = self.first(has_permission, |list| list.first_overlapping(filter));
+            part.is_some_and(|(part, _)| decisive.is_none_or(|(whole, _)| part < whole))
         };
-        let (mut has_allowed_part, mut has_denied_part) = (false, false);
-        let applies = |rule: &&Rule| rule.actions.subscribe && rule.qos.contains(qos);
-        for rule in rules.iter().filter(applies) {
-            match (rule.permission, rule.covers(filter)) {
-                (Permission::Allow, true) if has_denied_part => return Grant::Partial,
-                (Permission::Allow, true) => return Grant::Full,
-                (Permission::Deny, true) => break,
-                (Permission::Allow, false) => has_allowed_part |= rule.overlaps(filter),
-                (Permission::Deny, false) => has_denied_part |= rule.overlaps(filter),
-            }
+        if decisive.is_some_and(|(_, list)| list.effect.permission == Permission::Allow) {
+            return if has_earlier_part(Permission::Deny) {
+                Grant::Partial
+            } else {
+                Grant::Full
+            };
         }
         match self.wide_subscriptions {
-            WideSubscriptions::Filter if has_allowed_part => Grant::Partial,
+            WideSubscriptions::Filter if has_earlier_part(Permission::Allow) => Grant::Partial,
             WideSubscriptions::Filter | WideSubscriptions::Reject => Grant::Denied,
         }
+    }
+
+    /// Returns the first of the rules that `search` finds in the lists whose effect applies.
+    fn first(
+        &self,
+        applies: impl Fn(&Effect) -> bool,
+        search: impl Fn(&RuleList) -> Option<Position>,
+    ) -> Option<(Position, &RuleList)> {
+        let lists = self.lists().filter(|list| applies(&list.effect));
+        let found = lists.filter_map(|list| Some((search(list)?, list)));
+        found.min_by_key(|(position, _)| *position)
+    }
+
+    /// Describes how the rules of the lists alternate, without reading the longest list: for each
+    /// other rule in order, the number of its list, and how many rules of the longest precede it.
+    fn interleaving(&self) -> Vec<(usize, usize)> {
+        let Some(longest) = self.lists().max_by_key(|list| list.rules().len()) else {
+            return Vec::new();
+        };
+        let mut others = Vec::new();
+        for (number, list) in self.lists().enumerate() {
+            if !std::ptr::eq(list, longest) {
+                others.extend(list.rules().map(|rule| (rule.position, number)));
+            }
+        }
+        others.sort_unstable();
+        let describe = |(position, number)| (number, longest.count_before(position));
+        others.into_iter().map(describe).collect()
+    }
+}
+
+/// Equal rights make the same decisions. A change to the rules of other clients leaves them equal.
+impl PartialEq for Rights {
+    fn eq(&self, other: &Self) -> bool {
+        let contents = other.lists().map(RuleList::content);
+        self.are_limited() == other.are_limited()
+            && self.wide_subscriptions == other.wide_subscriptions
+            && self.lists().map(RuleList::content).eq(contents)
+            && self.interleaving() == other.interleaving()
+    }
+}
+
+impl Hash for Denial<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (self.list.content(), self.list.count_before(self.position)).hash(state);
     }
 }
 
 impl Acl {
-    /// Returns a sentence about the rule that has denied one of `actions` on a topic or a filter.
-    /// Compiles every rule, so it must not run for every message.
-    pub(crate) fn explain_denial(
-        &self,
-        subject: Subject<'_>,
-        actions: Actions,
-        topic: &str,
-    ) -> String {
-        let denies = |rule: &Rule| rule.denies(actions, topic);
-        if compile(&[], subject).iter().any(denies) {
-            return "denied by a rule from auth.http".to_owned();
-        }
-        let subject = Subject {
-            rules: &[],
-            ..subject
+    /// Returns a sentence about a denial, which must come from rights of this ACL.
+    pub(crate) fn explain_denial(&self, denial: Option<Denial<'_>>) -> String {
+        let rule = match denial.map(|denial| denial.position) {
+            Some(Position::Own(_)) => return "denied by a rule from auth.http".to_owned(),
+            Some(Position::General(index)) => self.rules.get(index),
+            None => None,
         };
-        let mut rules = self.rules.iter();
-        match rules.find(|rule| {
-            compile(std::slice::from_ref(rule), subject)
-                .iter()
-                .any(denies)
-        }) {
-            Some(rule) => {
-                let RuleText {
-                    who, deny, topics, ..
-                } = RuleText::of(rule);
-                format!(
-                    "denied by the ACL rule: deny {} on {topics:?} for {who}",
-                    deny.join(" and ")
-                )
-            }
-            None => "no ACL rule allows it".to_owned(),
-        }
-    }
-}
-
-impl Rule {
-    fn denies(&self, actions: Actions, topic: &str) -> bool {
-        let shared = topic.strip_prefix("$share/").filter(|_| actions.subscribe);
-        let shared = shared.and_then(|rest| rest.split_once('/'));
-        let has_action = (self.actions.publish && actions.publish)
-            || (self.actions.subscribe && actions.subscribe);
-        // A shared subscription is rejected if any part of it is denied.
-        self.permission == Permission::Deny
-            && has_action
-            && shared.map_or_else(|| self.covers(topic), |(_, filter)| self.overlaps(filter))
-    }
-
-    /// Returns whether the rule decides on a topic, or on a whole filter.
-    fn covers(&self, wanted: &str) -> bool {
-        match self.matching {
-            Matching::Filter => self.reaches(wanted),
-            Matching::Exact => self.filters.iter().any(|own| **own == *wanted),
-        }
-    }
-
-    /// Returns whether a subscription with one of the rule's filters receives all of `wanted`.
-    fn reaches(&self, wanted: &str) -> bool {
-        self.filters.iter().any(|own| covers(own, wanted))
-    }
-
-    /// Returns whether the rule decides on some topic of `wanted`.
-    fn overlaps(&self, wanted: &str) -> bool {
-        let names_topics =
-            |own: &str| self.matching == Matching::Filter || !own.contains(['+', '#']);
-        self.filters
+        let Some(rule) = rule else {
+            return "no ACL rule allows it".to_owned();
+        };
+        let topics = rule
+            .topics
             .iter()
-            .any(|own| names_topics(own) && overlap(own, wanted))
+            .take(EXPLAINED_TOPICS_MAX)
+            .cloned()
+            .collect();
+        let RuleText {
+            who, deny, topics, ..
+        } = RuleText::of(&AclRule {
+            topics,
+            ..rule.clone()
+        });
+        format!(
+            "denied by the ACL rule: deny {} on {topics:?} for {who}",
+            deny.join(" and ")
+        )
     }
 }
 
@@ -215,7 +249,7 @@ impl Rule {
 mod tests {
     use super::*;
     use crate::access::acl::tests::{rights, rule, subject};
-    use crate::config::{Actions, ClientRule, RuleTopic, Who};
+    use crate::config::{ClientRule, RuleTopic, Who};
 
     fn topic(text: &str) -> TopicName {
         TopicName::try_from(text).unwrap()
@@ -395,5 +429,51 @@ mod tests {
         assert!(!rights.may_publish(&topic("a/q"), Qos::AtLeastOnce, false));
         assert!(!rights.may_publish(&topic("a/x"), Qos::AtMostOnce, true));
         assert!(!rights.may_publish(&topic("b/x"), Qos::AtMostOnce, false));
+    }
+
+    #[test]
+    fn rights_are_equal_unless_the_rules_of_the_client_or_their_order_change() {
+        let allow = |topic| rule(Allow, Who::All, "ps", &[topic]);
+        let deny = rule(Deny, Who::Group("g".to_owned()), "ps", &["a/b"]);
+        let other = rule(Allow, Who::User("other".to_owned()), "ps", &["#"]);
+        let of = |rules: &[AclRule]| rights(rules, None, &["g"]);
+        let before = of(&[allow("x"), deny.clone(), allow("a/#")]);
+        assert_eq!(
+            before,
+            of(&[other.clone(), allow("x"), other, deny.clone(), allow("a/#")])
+        );
+        assert_ne!(before, of(&[allow("x"), allow("a/#"), deny.clone()]));
+        assert_ne!(before, of(&[allow("x"), deny, allow("a/+")]));
+    }
+
+    #[test]
+    fn clients_share_a_long_list_and_merge_their_many_short_ones() {
+        let names = Vec::from_iter((0..100).map(|number| number.to_string()));
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let of_group = |name: &&str| rule(Allow, Who::Group((*name).to_owned()), "s", &[name]);
+        let mut rules: Vec<AclRule> = names.iter().map(of_group).collect();
+        rules.push(rule(
+            Allow,
+            Who::All,
+            "p",
+            &[&names[..], &["own/%c"]].concat(),
+        ));
+        let acl = Acl::of(rules);
+        let groups: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        let member = Rights::new(
+            &acl,
+            Subject {
+                groups: &groups,
+                ..subject(None, "a")
+            },
+        );
+        assert_eq!(member.lists().count(), super::super::SHARED_LISTS_MAX + 2);
+        assert!(names.iter().all(|name| grant(&member, name) == Grant::Full));
+        let other = Rights::new(&acl, subject(None, "b"));
+        let long = other
+            .lists()
+            .find(|list| list.filter_count() == 100)
+            .unwrap();
+        assert!(member.lists().any(|list| std::ptr::eq(list, long)));
     }
 }

@@ -1,37 +1,55 @@
 //! Finds ACL rules that are valid, but probably do less than their author meant.
 
+use router::{FilterIndex, Relation};
+
 use super::{AclRule, Permission, Who};
 use crate::base::pattern::matches_pattern;
 use crate::config::value::quote;
 
 /// Returns the warnings about `rules`, which are evaluated after `earlier`.
 pub(crate) fn rule_warnings(earlier: &[AclRule], rules: &[AclRule]) -> Vec<String> {
+    let allowed = Allowed::new(earlier.iter().chain(rules));
     let mut warnings = Vec::new();
-    for (index, rule) in rules.iter().enumerate() {
+    for (position, rule) in (earlier.len()..).zip(rules) {
         warnings.extend(topic_warnings(&rule.topics));
         if rule.permission == Permission::Deny {
-            let before = earlier.iter().chain(rules.iter().take(index));
-            warnings.extend(shadow_warnings(before, rule));
+            let shadowed = |topic: &str| allowed.shadow_warning(position, rule, topic);
+            warnings.extend(rule.topics.iter().filter_map(|topic| shadowed(topic)));
         }
     }
     warnings
 }
 
-/// Returns a warning for each topic of a deny rule on which an earlier rule allows one of its actions to
-/// all of its clients.
-fn shadow_warnings<'a>(before: impl Iterator<Item = &'a AclRule>, deny: &AclRule) -> Vec<String> {
-    let allows: Vec<&AclRule> = before
-        .filter(|it| it.permission == Permission::Allow && includes(&it.who, &deny.who))
-        .filter(|it| {
-            (it.actions.publish && deny.actions.publish)
-                || (it.actions.subscribe && deny.actions.subscribe)
-        })
-        .collect();
-    let warning = |topic: &str| {
-        let mut allowed = allows
-            .iter()
-            .flat_map(|it| it.topics.iter().map(move |topic| (it, topic)));
-        let (allow, wider) = allowed.find(|(_, wider)| router::covers(wider, topic))?;
+/// The filters of all allow rules in order, each with its rule and the position of that rule.
+struct Allowed<'a> {
+    filters: Vec<(usize, &'a AclRule, &'a str)>,
+    index: FilterIndex,
+}
+
+impl<'a> Allowed<'a> {
+    fn new(rules: impl Iterator<Item = &'a AclRule>) -> Self {
+        let mut filters = Vec::new();
+        for (position, rule) in rules.enumerate() {
+            if rule.permission == Permission::Allow {
+                filters.extend(rule.topics.iter().map(|topic| (position, rule, &**topic)));
+            }
+        }
+        let texts: Vec<&str> = filters.iter().map(|(_, _, text)| *text).collect();
+        let index = FilterIndex::new(&texts);
+        Self { filters, index }
+    }
+
+    /// Returns a warning if a rule before `position` allows one of the actions of `deny` on `topic`
+    /// to all of its clients.
+    fn shadow_warning(&self, position: usize, deny: &AclRule, topic: &str) -> Option<String> {
+        let candidates = self.index.candidates(topic, Relation::Covers);
+        let candidates = candidates.filter_map(|number| self.filters.get(number));
+        let mut before = candidates.take_while(|(earlier, _, _)| *earlier < position);
+        let (_, allow, wider) = before.find(|(_, allow, wider)| {
+            let has_action = (allow.actions.publish && deny.actions.publish)
+                || (allow.actions.subscribe && deny.actions.subscribe);
+            has_action && includes(&allow.who, &deny.who) && router::covers(wider, topic)
+        })?;
         Some(format!(
             "the ACL rule that denies {} to {} comes after one that allows {} to {}, and the first \
              match applies: move the deny rule before it",
@@ -40,11 +58,7 @@ fn shadow_warnings<'a>(before: impl Iterator<Item = &'a AclRule>, deny: &AclRule
             quote(wider),
             allow.who
         ))
-    };
-    deny.topics
-        .iter()
-        .filter_map(|topic| warning(topic))
-        .collect()
+    }
 }
 
 /// Returns whether `wider` applies to every client that `who` applies to.

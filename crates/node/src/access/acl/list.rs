@@ -1,0 +1,161 @@
+//! Indexed lists of ACL rules. The rules of one list have the same effect, so a check needs only the
+//! first one that matches.
+
+use std::sync::Arc;
+
+use router::{FilterIndex, Relation, covers, overlap};
+use sha2::{Digest as _, Sha256};
+
+use crate::config::{Actions, Permission, QosSet};
+
+/// The place of a rule in the order of evaluation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Position {
+    /// An index into the client's rules from `auth.http`.
+    Own(usize),
+    /// An index into the rules of the ACL.
+    General(usize),
+}
+
+/// What a rule decides, apart from its topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Effect {
+    pub(super) permission: Permission,
+    pub(super) actions: Actions,
+    pub(super) matching: Matching,
+    pub(super) qos: QosSet,
+    pub(super) retain: Option<bool>,
+}
+
+/// How the filters of a rule are compared with a topic or a subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Matching {
+    /// As topic filters.
+    Filter,
+    /// As plain text.
+    Exact,
+}
+
+/// A rule whose `%u` and `%c` are substituted.
+#[derive(Clone, Debug)]
+pub(super) struct Rule {
+    pub(super) position: Position,
+    pub(super) effect: Effect,
+    pub(super) filters: Arc<[Box<str>]>,
+}
+
+/// Rules with the same effect, in order.
+#[derive(Debug)]
+pub(super) struct RuleList {
+    pub(super) effect: Effect,
+    /// Each rule, after the number of filters that precede it in the list.
+    rules: Box<[(usize, Rule)]>,
+    index: FilterIndex,
+    /// Identifies the filters of each rule, regardless of its position.
+    digest: [u8; 32],
+}
+
+impl RuleList {
+    /// Returns one list for each effect. Rules without filters are omitted.
+    pub(super) fn group(mut rules: Vec<Rule>) -> Vec<Arc<Self>> {
+        rules.retain(|rule| !rule.filters.is_empty());
+        rules.sort_by_key(|rule| rule.position);
+        let mut lists = Vec::new();
+        while let Some(effect) = rules.first().map(|rule| rule.effect) {
+            let same = rules.extract_if(.., |rule| rule.effect == effect);
+            lists.push(Arc::new(Self::new(effect, same)));
+        }
+        lists
+    }
+
+    fn new(effect: Effect, rules: impl Iterator<Item = Rule>) -> Self {
+        let (mut numbered, mut count, mut digest) = (Vec::new(), 0, Sha256::new());
+        for rule in rules {
+            let filters = rule.filters.len();
+            digest.update(filters.to_be_bytes());
+            for filter in &*rule.filters {
+                digest.update(filter.len().to_be_bytes());
+                digest.update(filter.as_bytes());
+            }
+            numbered.push((count, rule));
+            count += filters;
+        }
+        let filters = numbered.iter().flat_map(|(_, rule)| &*rule.filters);
+        let filters: Vec<&str> = filters.map(|filter| &**filter).collect();
+        Self {
+            effect,
+            index: FilterIndex::new(&filters),
+            rules: numbered.into(),
+            digest: digest.finalize().into(),
+        }
+    }
+
+    /// Returns a value that is equal for lists with the same rules, whatever their positions.
+    pub(super) fn content(&self) -> (Effect, [u8; 32]) {
+        (self.effect, self.digest)
+    }
+
+    pub(super) fn rules(&self) -> impl ExactSizeIterator<Item = &Rule> {
+        self.rules.iter().map(|(_, rule)| rule)
+    }
+
+    pub(super) fn filter_count(&self) -> usize {
+        let last = self.rules.last();
+        last.map_or(0, |(before, rule)| before + rule.filters.len())
+    }
+
+    /// Returns the number of rules that are evaluated before `position`.
+    pub(super) fn count_before(&self, position: Position) -> usize {
+        self.rules
+            .partition_point(|(_, rule)| rule.position < position)
+    }
+
+    /// Returns the first rule that decides on a topic, or on a whole filter.
+    pub(super) fn first_covering(&self, wanted: &str) -> Option<Position> {
+        match self.effect.matching {
+            Matching::Filter => self.first_reaching(wanted),
+            Matching::Exact => self.first(wanted, Relation::Covers, |own| own == wanted),
+        }
+    }
+
+    /// Returns the first rule with a filter whose subscription receives all of `wanted`.
+    pub(super) fn first_reaching(&self, wanted: &str) -> Option<Position> {
+        self.first(wanted, Relation::Covers, |own| covers(own, wanted))
+    }
+
+    /// Returns the first rule that decides on some topic of `wanted`.
+    pub(super) fn first_overlapping(&self, wanted: &str) -> Option<Position> {
+        self.first(wanted, Relation::Overlaps, |own| {
+            let names_topics =
+                self.effect.matching == Matching::Filter || !own.contains(['+', '#']);
+            names_topics && overlap(own, wanted)
+        })
+    }
+
+    /// Returns the filters that may have `relation` to `wanted`, in order.
+    pub(super) fn candidates(
+        &self,
+        wanted: &str,
+        relation: Relation,
+    ) -> impl Iterator<Item = (Position, &str)> {
+        self.index
+            .candidates(wanted, relation)
+            .filter_map(|number| {
+                let after = self.rules.partition_point(|(before, _)| *before <= number);
+                let (before, rule) = self.rules.get(after.checked_sub(1)?)?;
+                Some((rule.position, &**rule.filters.get(number - before)?))
+            })
+    }
+
+    fn first(
+        &self,
+        wanted: &str,
+        relation: Relation,
+        is_match: impl Fn(&str) -> bool,
+    ) -> Option<Position> {
+        let (position, _) = self
+            .candidates(wanted, relation)
+            .find(|(_, own)| is_match(own))?;
+        Some(position)
+    }
+}
