@@ -10,6 +10,7 @@ info:
     If `admin.token_file` is set, every request below `/api/v1` needs a bearer token. The roles are `viewer`, `operator` and `admin`; each includes the ones before it.
     When a token is removed or loses the required role, its streams of server-sent events end with the comment `: token revoked`, and its backup download is aborted.
     POST and PUT requests must have the content type `application/json`. Unknown query parameters and request fields are rejected, except where noted.
+    A name in a path may be replaced by `-` and sent as the query parameter `name`. A GET or DELETE request that is too long for a URL may be sent as a POST with the header `X-HTTP-Method-Override`, and with its query as a body of type `application/x-www-form-urlencoded`.
     Later releases may add response fields and enum values.
     Patterns on request values are narrower than what the server accepts.
 servers:
@@ -1205,9 +1206,10 @@ paths:
       description: Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/client_id'
+        - $ref: '#/components/parameters/cursor'
       responses:
         '200':
-          description: All subscriptions of the session, in one page.
+          description: The subscriptions of the session, in one page unless they exceed 16 MiB.
           content:
             application/json:
               schema:
@@ -2700,7 +2702,7 @@ components:
       name: limit
       in: query
       required: false
-      description: The maximum number of entries in a page.
+      description: The maximum number of entries in a page. A page also ends at about 16 MiB.
       schema:
         type: integer
         minimum: 1

@@ -4,6 +4,11 @@ const TOKEN_KEY = "holdfast-token";
 /** A node waits a few seconds for its peers, so a longer delay means that it is not working. */
 const READ_TIMEOUT_MS = 10000;
 const CHANGE_TIMEOUT_MS = 40000;
+/** The length of a URL that every recipient should support (RFC 9110, section 4.1). */
+const URL_LENGTH_MAX = 8000;
+/** The position of the name in `api/v1/KIND/NAME`. A longer segment can only be a name. */
+const NAME_SEGMENT = 3;
+const SEGMENT_LENGTH_MAX = 64;
 
 /** An error response, or a network failure (status 0). */
 export class ApiError extends Error {
@@ -39,6 +44,23 @@ export function inTime(method, signal) {
   return signal ? AbortSignal.any([signal, timeout]) : timeout;
 }
 
+/**
+ * Splits a URL into its path and its query. A name that is long, or that the browser would resolve
+ * as `.` or `..`, moves from the path into the query.
+ */
+function splitUrl(url) {
+  const [path, search] = url.split("?");
+  const segments = path.split("/");
+  const name = segments[NAME_SEGMENT] ?? "";
+  const parameters = search ? [search] : [];
+  const isLong = url.length > URL_LENGTH_MAX && name.length > SEGMENT_LENGTH_MAX;
+  if (isLong || name === "." || name === "..") {
+    segments[NAME_SEGMENT] = "-";
+    parameters.push(`name=${name}`);
+  }
+  return [segments.join("/"), parameters.join("&")];
+}
+
 /** Sends an authenticated request and returns the response, or throws an `ApiError`. */
 export async function send(method, path, { body, signal } = {}) {
   const headers = {};
@@ -50,9 +72,17 @@ export async function send(method, path, { body, signal } = {}) {
     headers["content-type"] = "application/json";
     body = JSON.stringify(body);
   }
+  let [url, search] = splitUrl(path);
+  if (path.length > URL_LENGTH_MAX && (method === "GET" || method === "DELETE")) {
+    headers["x-http-method-override"] = method;
+    headers["content-type"] = "application/x-www-form-urlencoded";
+    [method, body] = ["POST", search];
+  } else if (search) {
+    url += `?${search}`;
+  }
   let response;
   try {
-    response = await fetch(path, { method, headers, body, signal, cache: "no-store" });
+    response = await fetch(url, { method, headers, body, signal, cache: "no-store" });
   } catch (error) {
     throw networkError(error);
   }

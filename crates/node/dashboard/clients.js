@@ -12,6 +12,7 @@ import {
   PAGE_SIZE,
   Pager,
   plural,
+  shortened,
   Table,
   usePaged,
   useParameter,
@@ -136,7 +137,8 @@ function Subscriptions({ id }) {
   ]);
   return html`<h2>Subscriptions</h2>
     <${ErrorMessage} error=${error} />
-    <${Table} label="Subscriptions" head=${head} rows=${rows} empty="No subscriptions." />`;
+    <${Table} label="Subscriptions" head=${head} rows=${rows} empty="No subscriptions." />
+    ${data?.next_cursor && html`<p class="muted">Showing the first ${rows.length}.</p>`}`;
 }
 
 function sessionExpiry(session) {
@@ -225,7 +227,7 @@ export function Client({ name, role, isCurrent }) {
       <${Subscriptions} id=${id} />
       ${data.session && html`<${Queue} id=${id} />`}`;
   return html`<p><a href="#/clients">All clients</a></p>
-    <h1>${name}</h1>
+    <h1>${shortened(name)}</h1>
     <${ErrorMessage} error=${error} />
     ${details}
     <h2>Refusals</h2>

@@ -24,6 +24,23 @@ function printable(node) {
 /** Renders a template. Attributes, such as the value of an input, keep their exact text. */
 export const html = (...template) => printable(rawHtml(...template));
 
+/** A longer text in a table is shortened. The limit leaves sentences and previews complete. */
+const CELL_LENGTH_MAX = 1024;
+
+/** Replaces the middle of each long text with an ellipsis. */
+export function shortened(node) {
+  if (typeof node === "string" && node.length > CELL_LENGTH_MAX) {
+    return `${node.slice(0, 100)}…${node.slice(-25)}`;
+  }
+  if (Array.isArray(node)) {
+    return node.map(shortened);
+  }
+  if (typeof node?.type === "string" && node.props.children) {
+    node.props.children = shortened(node.props.children);
+  }
+  return node;
+}
+
 export const PAGE_SIZE = 50;
 /** Multiplies polling intervals while the browser tab is hidden. */
 const HIDDEN_FACTOR = 15;
@@ -117,7 +134,8 @@ export function useParameter(name, initial = "") {
 }
 
 export function ClientLink({ id }) {
-  return html`<a href=${`#/clients/${encodeURIComponent(id)}`}>${id || "(empty ID)"}</a>`;
+  const text = shortened(id) || "(empty ID)";
+  return html`<a href=${`#/clients/${encodeURIComponent(id)}`}>${text}</a>`;
 }
 
 /** Warns that the `nodes` of an `incomplete` field are missing from a response. */
@@ -240,7 +258,7 @@ export function Table({ label, head, rows, keys, empty = "None." }) {
     return html`<p class="muted">${empty}</p>`;
   }
   const row = (cells, index) =>
-    html`<tr key=${keys?.[index]}>${cells.map((cell) => html`<td>${cell}</td>`)}</tr>`;
+    html`<tr key=${keys?.[index]}>${cells.map((cell) => html`<td>${shortened(cell)}</td>`)}</tr>`;
   return html`<div class="scroll" tabindex="0" role="region" aria-label=${label}>
     <table>
       <thead>

@@ -12,6 +12,7 @@ import {
   html,
   PAGE_SIZE,
   Pager,
+  shortened,
   Table,
   useEffect,
   useForm,
@@ -37,7 +38,7 @@ function RetainedMessage({ topic, role, done }) {
     done=${done}
   />`;
   return html`<section ref=${card} class="card" aria-label="Retained message">
-    <h2><code>${topic}</code></h2>
+    <h2><code>${shortened(topic)}</code></h2>
     <${ErrorMessage} error=${error} />
     ${data && html`<pre>${data.payload ?? `${data.payload_base64} (base64)`}</pre>`}
     ${role !== "viewer" && remove}

@@ -93,6 +93,8 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod events;
 pub(crate) mod groups;
+pub(crate) mod long_urls;
+pub(crate) mod message_limits;
 pub(crate) mod messages;
 pub(crate) mod nodes;
 pub(crate) mod probes;

@@ -172,6 +172,22 @@ async function reversedName(page) {
   assert.ok(!(await page.locator("body").innerText()).includes("\u202e"));
 }
 
+/** A URL cannot hold the first topic, and a browser would resolve the second as a directory. */
+async function unusualNames(page) {
+  for (const topic of ["ä".repeat(30_000), ".."]) {
+    await api(page, "POST", "publish", { topic, payload: "unusual payload", retain: true });
+    await page.goto(`${url}/#/topics`);
+    const name = topic.slice(0, 20);
+    const button = region(page, "Retained messages").getByRole("button", { name });
+    assert.ok((await button.innerText()).length < 200);
+    await button.click();
+    await sees(page, "unusual payload");
+    await click(page, "Delete");
+    await confirm(page, "Delete");
+    await button.waitFor({ state: "detached" });
+  }
+}
+
 async function members(page) {
   await page.getByRole("link", { name: "Members" }).click();
   await page.getByLabel("Add a node").fill("1@elsewhere:7400");
@@ -475,6 +491,7 @@ async function main() {
   console.log("stop-load");
   await phoneAndKeyboard(chrome);
   await topics(page);
+  await unusualNames(page);
   await sorting(page);
   await clients(page);
   await users(page);

@@ -98,3 +98,67 @@ async fn a_large_database_is_imported_except_for_oversized_messages() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_import_names_each_message_and_session_beyond_the_mqtt_limits() {
+    let name = "an_import_names_each_message_and_session_beyond_the_mqtt_limits";
+    let Some(mut mosquitto) = Mosquitto::start("") else {
+        return skip(name, "the broker mosquitto is not installed");
+    };
+    let there = mosquitto.port.address();
+    let backend = ConnectOptions::persistent("backend", ProtocolVersion::V5);
+    for options in [
+        &backend,
+        &ConnectOptions::persistent("c".repeat(31), ProtocolVersion::V5),
+    ] {
+        let mut offline = Client::connect_any(&[there], options, &History::new()).await;
+        offline.subscribe("q/#", Qos::ExactlyOnce).await;
+        offline.disconnect().await;
+    }
+    let mut source = client(there, "source").await;
+    for message in [
+        Sent::new("r/too/deep", "0", Qos::AtMostOnce).retained(),
+        Sent::new("r/a-topic-that-is-too-long", "0", Qos::AtMostOnce).retained(),
+        Sent::new("r/0", "0", Qos::AtMostOnce).retained(),
+        Sent::new("q/too/deep", "skipped", Qos::AtLeastOnce),
+        Sent::new("q/1", "kept", Qos::ExactlyOnce),
+    ] {
+        message.publish(&mut source, 1).await;
+    }
+    let database = mosquitto.stop().await.display().to_string();
+    let limited = testkit::ClusterOptions {
+        limits: "[mqtt]\nmax_topic_levels = 2\nmax_topic_length = 20\nmax_qos = 1\nmax_client_id_length = 30",
+        ..single()
+    };
+    let site = Cluster::start(name, limited).await;
+    let (mqtt, admin) = (
+        format!("mqtt://{}", site.mqtt(1)),
+        format!("http://{}", site.admin(1)),
+    );
+    for (kind, url, expected) in [
+        (
+            "retained",
+            mqtt,
+            [
+                "\"r/too/deep\": not imported",
+                "too-long\": not imported",
+                "imported 1 retained",
+            ],
+        ),
+        (
+            "sessions",
+            admin,
+            [
+                "\"q/too/deep\": the topic exceeds mqtt.max_topic_levels",
+                "mqtt.max_client_id_length to at least 31",
+                "and 1 queued message",
+            ],
+        ),
+    ] {
+        let ran = run(&["import", kind, &database, "--url", &url]).await;
+        let is_reported = expected.iter().all(|it| ran.out.contains(it));
+        assert!(ran.code == 1 && is_reported, "{}{}", ran.out, ran.error);
+    }
+    let mut resumed = Client::connect_any(&[site.mqtt(1)], &backend, &History::new()).await;
+    assert_eq!(resumed.take_message().await.payload, "kept");
+}

@@ -20,6 +20,7 @@ use super::risks::{differing_settings, risks, slow_links};
 use crate::api::alerts::{Alert, AlertName, Alerts, Severity};
 use crate::api::cluster::BrokenLink;
 use crate::api::nodes::{Certificate, ClientLosses, Crl, Disk, Node};
+use crate::base::printable::shortened;
 use crate::cluster::health::{MEMBERSHIP, PROGRESS, RESPONSIVE};
 use crate::transport::crl_warning_s;
 
@@ -212,6 +213,7 @@ fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
     }
     alerts.extend(lag_alerts(node, report));
     alerts.extend(report.stalled_subscribers.iter().map(|client_id| {
+        let client_id = shortened(client_id);
         let detail = format!("Client {client_id} on node {node} has a backlog and a free window, but receives nothing");
         critical(AlertName::DeliveryStalled, Some(node), detail)
     }));
@@ -350,11 +352,14 @@ fn lag_alerts(leader: u16, report: &Node) -> Vec<Alert> {
 
 fn loss_alert(node: u16, client: &ClientLosses) -> Alert {
     let losses = &client.losses;
-    let user = client.user.as_ref().map(|user| format!(" (user {user})"));
+    let user = client
+        .user
+        .as_ref()
+        .map(|user| format!(" (user {})", shortened(user)));
     let detail = format!(
         "Client {}{} lost messages (deliveries dropped: {}, publishes rejected: {}). The last loss \
          was at {} on topic {} ({})",
-        client.client_id,
+        shortened(&client.client_id),
         user.unwrap_or_default(),
         losses.dropped,
         losses.refused,

@@ -18,6 +18,7 @@ use futures::FutureExt as _;
 use tokio::sync::Semaphore;
 use tokio::time::error::Elapsed;
 
+use super::long_urls;
 use super::problem::Problem;
 use crate::api::users::Caller;
 use crate::base::audit::{DOWNLOAD_TARGET, START_TARGET, TARGET};
@@ -25,7 +26,7 @@ use crate::base::audit::{DOWNLOAD_TARGET, START_TARGET, TARGET};
 /// The maximum number of changes in progress; further ones are rejected with status 503. It is
 /// reached only if callers disconnect without waiting for their responses.
 pub(super) const CHANGES_MAX: usize = 2 * super::CONNECTIONS_MAX;
-/// The maximum size of a query or a body in one line. Log collectors split long lines.
+/// The maximum size of a path, a query or a body in one line. Log collectors split long lines.
 const FIELD_BYTES_MAX: usize = 4 * 1024;
 
 /// A request that may change state. Handlers find it in the extensions of the request.
@@ -67,14 +68,14 @@ struct ResultLine {
 impl Attempt {
     /// Describes a request. `caller` is `None` if it is not authenticated.
     pub(super) fn new(request: &Request, remote: SocketAddr, caller: Option<&Caller>) -> Self {
-        let query = request.uri().query().map(subject::of_query);
+        let query = long_urls::query(request.uri(), request.extensions()).map(subject::of_query);
         Self(Arc::new(Fields {
             id: format!("{:016x}", rand::random::<u64>()),
             who: caller.map_or_else(|| "unknown".to_owned(), |caller| caller.name.clone()),
             role: caller.map_or("none", |caller| caller.role.name()),
             remote,
             method: request.method().clone(),
-            route: request.uri().path().to_owned(),
+            route: split_field(request.uri().path()).0.to_owned(),
             query: query.map(|query| split_field(&query).0.to_owned()),
             body: OnceLock::new(),
         }))

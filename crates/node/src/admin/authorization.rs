@@ -27,7 +27,7 @@ use super::audit::Attempt;
 use super::listener::Remote;
 use super::problem::Problem;
 use super::token::Tokens;
-use super::{AdminState, forwarded, revocation};
+use super::{AdminState, forwarded, long_urls, revocation};
 use crate::api::users::{Caller, Role};
 use crate::base::audit::{self, Trigger};
 use crate::base::file_watch::{self, FileWatch};
@@ -283,7 +283,14 @@ pub(super) async fn guard(
 
 async fn respond(gate: Gate, remote: SocketAddr, mut request: Request, next: Next) -> Response {
     let state = &gate.state;
-    let admitted = state.guard.admit(state, gate.access, request.headers());
+    let admitted = match state.guard.admit(state, gate.access, request.headers()) {
+        Ok(caller) => match timeout(REQUEST_TIMEOUT, long_urls::read_query(&mut request)).await {
+            Ok(Ok(())) => Ok(caller),
+            Ok(Err(problem)) => Err((Some(caller), problem)),
+            Err(_elapsed) => Err((Some(caller), Problem::timed_out())),
+        },
+        Err(rejection) => Err(rejection),
+    };
     let Some(changes) = gate.changes else {
         return match admitted {
             Ok(caller) => handle(caller, request, next)

@@ -10,18 +10,20 @@ use raft_store::Feature;
 use raft_store::Settings;
 use serde::Deserialize;
 
+use super::page_size::PageSize;
 use super::problem::Problem;
 use super::request::{Json, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::sessions::PageParams;
 use super::{AdminState, cursor};
 use crate::access::bans::pattern_warning;
-use crate::access::cluster_bans::{self, Target, Terms};
+use crate::access::cluster_bans::{self, NAME_BYTES_MAX, Target, Terms};
 use crate::api::bans::{Ban, BanPage, BanRemoved, NewBan};
 use crate::api::users::Caller;
+use crate::base::printable::shortened;
 use crate::base::timestamp::{millis, rfc_3339};
 use crate::cluster::change_error::ChangeError;
-use crate::cluster::settings::Wanted;
+use crate::cluster::settings::{BANS_MAX, Wanted};
 
 const REASON_BYTES_MAX: usize = 1_024;
 
@@ -43,7 +45,7 @@ pub(super) async fn list(
     let all = cluster_bans::starting_at(&policy.users.settings, &from.unwrap_or_default());
     let mut all = all.filter(|(_, terms)| terms.is_in_force()).map(describe);
     ok(BanPage {
-        bans: all.by_ref().take(limit).collect(),
+        bans: PageSize::new(limit).fill(&mut all),
         next_cursor: all.next().and_then(|next| cursor::encode(&next.target)),
     })
 }
@@ -88,10 +90,13 @@ pub(super) async fn add(
             let target = target.to_string();
             return Err(ChangeError::LongerBan { target });
         }
-        let expired = cluster_bans::starting_at(settings, "").filter(|(_, it)| !it.is_in_force());
-        let mut wanted: Wanted = expired
-            .map(|(target, _)| (target.setting(), None))
-            .collect();
+        let mut wanted = Wanted::new();
+        // Finding the expired bans reads all bans, so it waits until their capacity is needed.
+        if settings.count(cluster_bans::PREFIX) >= BANS_MAX {
+            let all = cluster_bans::starting_at(settings, "");
+            let expired = all.filter(|(_, terms)| !terms.is_in_force());
+            wanted.extend(expired.map(|(target, _)| (target.setting(), None)));
+        }
         wanted.insert(target.setting(), Some(value.clone()));
         Ok(wanted)
     };
@@ -109,7 +114,7 @@ pub(super) async fn remove(
     if cluster_bans::find(&policy.users.settings, [target.clone()].into_iter()).is_none() {
         return Err(Problem::not_found(format!(
             "no ban of {:?} is stored in the cluster: see also auth.ban_file",
-            target.to_string()
+            shortened(&params.target)
         )));
     }
     let remove = |_: &Settings| Ok(Wanted::from([(target.setting(), None)]));
@@ -122,7 +127,8 @@ pub(super) async fn remove(
 fn parse(text: &str) -> Result<Target, Problem> {
     Target::parse(text).ok_or_else(|| {
         Problem::bad_request(format!(
-            "invalid target {text:?}: expected client:ID, user:NAME or net:NETWORK"
+            "invalid target {:?}: expected client:ID, user:NAME or net:NETWORK, with an ID or name of \
+             at most {NAME_BYTES_MAX} bytes", shortened(text)
         ))
     })
 }

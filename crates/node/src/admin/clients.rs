@@ -11,6 +11,7 @@ use super::AdminState;
 use super::client_scan::Scan;
 use super::client_sort::Order;
 use super::cursor;
+use super::page_size::PageSize;
 use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
@@ -19,6 +20,7 @@ use crate::admin::query::{Cluster, Connections};
 use crate::api::clients::{self, Client, ClientDetails, ClientPage, Disconnection, Kicked, Losses};
 use crate::api::sessions::Session;
 use crate::base::pattern::matches_pattern;
+use crate::base::printable::shortened;
 use crate::base::proto::query::Connection;
 use crate::base::timestamp::rfc_3339;
 use crate::metrics::count::losses;
@@ -189,10 +191,23 @@ async fn sorted_page(
             tokio::task::yield_now().await;
         }
     }
-    let next = cursor::encode(&(end,)).filter(|_| views.len() > end);
-    order.keep_first(&mut views, end);
-    let views = views.into_iter().skip(skipped).collect();
-    Ok(Page { views, next })
+    order.keep_first(&mut views, end.saturating_add(1));
+    let (mut page, mut size, mut next) = (Vec::new(), PageSize::new(limit), None);
+    for (rank, (shard, view)) in views.into_iter().enumerate().skip(skipped) {
+        if size.is_full() {
+            next = cursor::encode(&(rank,));
+            break;
+        }
+        size.add(&names(&view));
+        page.push((shard, view));
+    }
+    Ok(Page { views: page, next })
+}
+
+/// Returns the names in the entry of a client. The entry has the username again in its connection.
+fn names(view: &SessionView) -> [&str; 3] {
+    let user = view.owner.as_ref().map_or("", codec::Utf8::as_str);
+    [view.client_id.as_str(), user, user]
 }
 
 async fn page_by_id(
@@ -208,9 +223,9 @@ async fn page_by_id(
     let mut views: Vec<(ShardId, SessionView)> = Vec::new();
     let mut last = after.clone();
     let mut scanned = 0_usize;
-    let mut has_more = false;
+    let (mut size, mut has_more) = (PageSize::new(limit), false);
     for (shard, view) in scan(cluster, after.as_ref(), limit) {
-        if views.len() == limit || scanned == SCANNED_MAX {
+        if size.is_full() || scanned == SCANNED_MAX {
             has_more = true;
             break;
         }
@@ -220,6 +235,7 @@ async fn page_by_id(
         }
         last = Some(view.client_id.clone());
         if filter.matches(&view) {
+            size.add(&names(&view));
             views.push((shard, view));
         }
     }
@@ -263,7 +279,7 @@ pub(super) async fn kick(
         return Err(Problem::conflict(format!(
             "client {:?} is not connected; to delete its session, use --purge (API: DELETE \
              /sessions/{{id}})",
-            name.0
+            shortened(&name.0)
         )));
     };
     let closed = close(cluster, &view, holder).await?;
@@ -310,7 +326,7 @@ pub(super) fn find(cluster: &Cluster, name: &Name) -> Result<(ShardId, SessionVi
         .and_then(|shard| shard.with_machine(|machine| machine.session_view(&client_id)));
     view.filter(|view| view.holder.is_some() || view.stored.is_some())
         .map(|view| (shard, view))
-        .ok_or_else(|| Problem::not_found(format!("client {:?} not found", name.0)))
+        .ok_or_else(|| Problem::not_found(format!("client {:?} not found", shortened(&name.0))))
 }
 
 pub(super) fn incomplete(connections: &Connections) -> Vec<u16> {

@@ -13,12 +13,14 @@ use serde::{Deserialize, Serialize};
 use session::{SessionLimits, Subscription};
 use tokio::time::timeout;
 
+use super::page_size::PageSize;
 use super::problem::Problem;
 use super::query::{NodeStatus, Nodes, unreachable_nodes};
 use super::request::{Json, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::{AdminState, cursor, import};
-use crate::api::groups::{GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
+use crate::api::groups::{Group, GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
+use crate::base::printable::shortened;
 use crate::cluster::broker::Broker;
 use crate::cluster::groups::{backlog, start};
 use crate::cluster::proposal::propose;
@@ -87,22 +89,7 @@ pub(super) async fn list(
                 .as_ref()
                 .is_none_or(|filter| group.filter == *filter)
     });
-    let mut groups: Vec<_> = selected.by_ref().take(limit).collect();
-    for group in &mut groups {
-        let connected = group
-            .members
-            .iter()
-            .filter(|it| it.state != MemberState::Offline);
-        group.members_connected = connected.count().try_into().unwrap_or(u64::MAX);
-        group.members.sort_by_key(|it| {
-            (
-                it.state != MemberState::Stalled,
-                Reverse(it.messages),
-                it.node.is_none(),
-            )
-        });
-        group.members.truncate(MEMBERS_LISTED_MAX);
-    }
+    let groups = PageSize::new(limit).fill(&mut selected.by_ref().map(with_first_members));
     let last = groups.last().filter(|_| selected.next().is_some());
     ok(GroupPage {
         next_cursor: last.and_then(|last| {
@@ -115,6 +102,24 @@ pub(super) async fn list(
     })
 }
 
+/// Counts the connected members, and keeps those that need attention most.
+fn with_first_members(mut group: Group) -> Group {
+    let connected = group
+        .members
+        .iter()
+        .filter(|it| it.state != MemberState::Offline);
+    group.members_connected = connected.count().try_into().unwrap_or(u64::MAX);
+    group.members.sort_by_key(|it| {
+        (
+            it.state != MemberState::Stalled,
+            Reverse(it.messages),
+            it.node.is_none(),
+        )
+    });
+    group.members.truncate(MEMBERS_LISTED_MAX);
+    group
+}
+
 /// Returns a sentence about each of the first stalled members, with its node.
 pub(super) fn stalled(nodes: &Nodes) -> impl Iterator<Item = (Option<u16>, String)> {
     let stalled = reported_members(nodes).filter(|member| member.state == MemberState::Stalled);
@@ -125,6 +130,7 @@ pub(super) fn stalled(nodes: &Nodes) -> impl Iterator<Item = (Option<u16>, Strin
              node,
              ..
          }| {
+            let (client_id, group) = (shortened(client_id), shortened(group));
             (
                 *node,
                 format!(
@@ -142,7 +148,12 @@ pub(super) async fn declare(
     Json(body): Json<NewGroup>,
 ) -> Reply<GroupChanged> {
     let broker = &state.cluster()?.broker;
-    let (filter, client_id) = parse(&body.filter, broker)?;
+    let (filter, client_id) = parse(&body.filter)?;
+    if !broker.config.mqtt.accepts_topic(filter.as_str()) {
+        return Err(Problem::bad_request(
+            "invalid filter: it exceeds mqtt.max_topic_length or mqtt.max_topic_levels; shorten it, or raise the limit",
+        ));
+    }
     if body.max_messages == Some(0) || body.max_bytes == Some(0) {
         return Err(Problem::bad_request(
             "max_messages and max_bytes must be at least 1",
@@ -221,9 +232,14 @@ pub(super) async fn remove(
     Params(params): Params<RemoveParams>,
 ) -> Reply<GroupChanged> {
     let broker = &state.cluster()?.broker;
-    let (_, client_id) = parse(&params.filter, broker)?;
+    let (_, client_id) = parse(&params.filter)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    let absent = || Problem::not_found(format!("the group {:?} is not declared", params.filter));
+    let absent = || {
+        Problem::not_found(format!(
+            "the group {:?} is not declared",
+            shortened(&params.filter)
+        ))
+    };
     has_queues(broker).await?;
     let is_declared = |it: &SessionView| it.stored.is_some_and(|it| it.subscriptions > 0);
     let view = session(broker, &client_id)
@@ -284,8 +300,8 @@ pub(super) fn failing_jobs(broker: &Broker) -> Vec<String> {
         let (topic, failures) = (zero.message(entry.job.body.id)?.message.topic.clone(), entry.failures);
         Some(format!(
             "A message on {} has ended {failures} connections of {} unacknowledged. Correct the workers, or declare the group with a dead-letter topic",
-            topic.as_str(),
-            group.as_str(),
+            shortened(topic.as_str()),
+            shortened(group.as_str()),
         ))
     });
     described.collect()
@@ -316,13 +332,13 @@ fn session(broker: &Broker, client_id: &ClientId) -> Option<SessionView> {
 }
 
 /// Returns the filter of a group, and the client ID of its queue.
-fn parse(text: &str, broker: &Broker) -> Result<(TopicFilter, ClientId), Problem> {
+fn parse(text: &str) -> Result<(TopicFilter, ClientId), Problem> {
     let filter = TopicFilter::try_from(text).ok();
-    let filter =
-        filter.filter(|it| it.is_shared() && broker.config.mqtt.accepts_topic(it.as_str()));
+    let filter = filter.filter(TopicFilter::is_shared);
     filter.and_then(|filter| Some((filter.clone(), group_queue_id(&filter)?))).ok_or_else(|| {
         Problem::bad_request(format!(
-            "invalid filter {text:?}: expected a shared subscription, such as $share/workers/jobs/#"
+            "invalid filter {:?}: expected a shared subscription, such as $share/workers/jobs/#",
+            shortened(text)
         ))
     })
 }

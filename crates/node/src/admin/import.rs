@@ -10,8 +10,10 @@ use codec::{
 use raft_store::model::command::{ImportSession, QueuedMessage};
 use raft_store::{
     Command, Feature, Refusal, Response as ShardResponse, Settings, ShardId, StoredSession,
+    group_queue_id,
 };
 use session::Subscription;
+use session::group::suspended;
 use tokio::time::timeout;
 
 use super::problem::Problem;
@@ -20,6 +22,7 @@ use super::response::{Reply, ok};
 use super::{AdminState, publish};
 use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
+use crate::base::printable::shortened;
 use crate::cluster::bridges;
 use crate::cluster::broker::Broker;
 use crate::cluster::overload::{self, SessionKind};
@@ -228,7 +231,9 @@ fn validate(
         .iter()
         .map(|one| subscription(one, broker));
     let filters: Vec<_> = filters.collect::<Result<_, _>>()?;
-    let queue = body.queue.into_iter().map(|one| queued(one, broker));
+    let queue = body.queue.into_iter().enumerate().map(|(index, one)| {
+        queued(one, broker).map_err(|problem| problem.in_field(&format!("queue.{index}")))
+    });
     let queue: Vec<_> = queue.collect::<Result<_, _>>()?;
     let subscriptions = u64::try_from(filters.len()).unwrap_or(u64::MAX);
     check_limit(
@@ -236,6 +241,13 @@ fn validate(
         subscriptions,
         mqtt.subscriptions_max.into(),
     )?;
+    let (bytes, max) = (client_id.as_str().len(), mqtt.max_client_id_length);
+    if bytes > max.into() && !reserved::is_reserved(client_id.as_str()) && !broker.knows(&client_id)
+    {
+        return Err(Problem::bad_request(format!(
+            "the client ID exceeds mqtt.max_client_id_length ({max} bytes): raise it to at least {bytes}"
+        )));
+    }
     admit(broker, &client_id)?;
     let owner = body.user.as_deref().map(Utf8::try_from).transpose();
     let expires_in_s = body.expires_in_s.unwrap_or(u32::MAX);
@@ -258,7 +270,7 @@ fn subscription(
     let invalid = |problem: &str| {
         Problem::bad_request(format!(
             "invalid subscription with filter {:?}: {problem}",
-            body.filter
+            shortened(&body.filter)
         ))
     };
     let mqtt = &broker.config.mqtt;
@@ -268,6 +280,27 @@ fn subscription(
         return Err(invalid(
             "the filter exceeds mqtt.max_topic_length or mqtt.max_topic_levels",
         ));
+    }
+    if filter.has_wildcards() && !mqtt.wildcard_subscriptions {
+        return Err(invalid(
+            "wildcards are disabled: set mqtt.wildcard_subscriptions to true",
+        ));
+    }
+    if filter.is_shared() && !mqtt.shared_subscriptions {
+        return Err(invalid(
+            "shared subscriptions are disabled: set mqtt.shared_subscriptions to true",
+        ));
+    }
+    if filter.is_shared() && body.no_local {
+        return Err(invalid(
+            "no_local is not allowed on a shared subscription [MQTT-3.8.3-4]",
+        ));
+    }
+    if filter.is_shared() && group_queue_id(&filter).is_none() {
+        return Err(invalid("the filter is too long for a group: shorten it"));
+    }
+    if suspended::original(&filter).is_some() {
+        return Err(invalid("the filter is reserved for the broker"));
     }
     let qos = Qos::try_from(body.qos).map_err(|_error| invalid("qos must be 0, 1 or 2"))?;
     let subscription = Subscription {
@@ -288,6 +321,12 @@ fn queued(body: sessions::QueuedMessage, broker: &Broker) -> Result<QueuedMessag
         return Err(Problem::bad_request(
             "invalid qos 0: a queued message must have qos 1 or 2",
         ));
+    }
+    let (count, max) = (body.identifiers.len(), broker.config.mqtt.subscriptions_max);
+    if u32::try_from(count).unwrap_or(u32::MAX) > max {
+        return Err(Problem::bad_request(format!(
+            "identifiers has {count} entries: send at most one per subscription, and at most mqtt.subscriptions_max ({max})"
+        )));
     }
     let identifiers = body.identifiers.into_iter().map(identifier);
     Ok(QueuedMessage {

@@ -42,6 +42,12 @@ impl Problem {
         }))
     }
 
+    /// Names the field of the request that the problem is about.
+    pub(super) fn in_field(mut self, field: &str) -> Self {
+        self.0.body.detail = format!("{field}: {}", self.0.body.detail);
+        self
+    }
+
     pub(super) fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, detail)
     }

@@ -20,12 +20,14 @@ use super::response::{Reply, ok};
 use super::subscriptions::topic_name;
 use crate::access::reserved;
 use crate::access::sys_topics;
+use crate::api::message_limits::{LimitError, MessageLimits, check_user_properties};
 use crate::api::messages::{NewMessage, Published};
 use crate::api::problem::ProblemCode;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::overload::is_stored;
 use crate::cluster::proposal::propose;
+use crate::config::MqttConfig;
 use crate::delivery::backlog::LiveLimits;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, Mailbox};
@@ -59,18 +61,13 @@ pub(super) async fn publish(
 ) -> Reply<Published> {
     let cluster = state.cluster()?;
     let broker = &cluster.broker;
-    let packet_bytes_max =
-        usize::try_from(broker.config.mqtt.max_packet_size).unwrap_or(usize::MAX);
     // Base64 enlarges a payload by a third, and JSON escapes by up to six times.
-    let body_bytes_max = packet_bytes_max
+    let body_bytes_max = limits(&broker.config.mqtt)
+        .packet_bytes_max
         .saturating_mul(2)
         .saturating_add(BODY_BYTES_MAX);
     let body: NewMessage = read_json(request, body_bytes_max).await?;
     let message = message(body, broker)?;
-    if message.size() > packet_bytes_max {
-        let detail = format!("the message exceeds mqtt.max_packet_size ({packet_bytes_max} bytes)");
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
-    }
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     let outcome = forward(broker, &local, message).await?;
     if outcome.refused && broker.reports_full_queues() {
@@ -100,17 +97,8 @@ pub(super) fn message(body: NewMessage, broker: &Broker) -> Result<Message, Prob
             "cannot publish to $SYS/: these topics are reserved for the broker",
         ));
     }
-    let mqtt = &broker.config.mqtt;
-    if !mqtt.accepts_topic(topic.as_str()) {
-        return Err(Problem::bad_request(
-            "the topic exceeds mqtt.max_topic_length or mqtt.max_topic_levels",
-        ));
-    }
-    if body.retain && !mqtt.retain_available {
-        return Err(Problem::bad_request(
-            "retained messages are disabled: mqtt.retain_available is false",
-        ));
-    }
+    // Checked first, because converting the properties multiplies their size.
+    check_user_properties(body.user_properties.len())?;
     let qos = match body.qos {
         0 => Qos::AtMostOnce,
         1 => Qos::AtLeastOnce,
@@ -153,13 +141,35 @@ pub(super) fn message(body: NewMessage, broker: &Broker) -> Result<Message, Prob
     for (name, value) in &body.user_properties {
         properties.user_properties.push((text(name)?, text(value)?));
     }
-    Ok(Message {
+    let message = Message {
         topic,
         payload,
         qos,
         retain: body.retain,
         properties,
-    })
+    };
+    limits(&broker.config.mqtt).check(&message)?;
+    Ok(message)
+}
+
+fn limits(mqtt: &MqttConfig) -> MessageLimits {
+    MessageLimits {
+        packet_bytes_max: usize::try_from(mqtt.max_packet_size).unwrap_or(usize::MAX),
+        topic_bytes_max: mqtt.topic_length_max.into(),
+        topic_levels_max: usize::try_from(mqtt.topic_levels_max).unwrap_or(usize::MAX),
+        qos_max: mqtt.max_qos,
+        retain_available: mqtt.retain_available,
+        validate_payload_format: mqtt.validate_payload_format,
+    }
+}
+
+impl From<LimitError> for Problem {
+    fn from(error: LimitError) -> Self {
+        if matches!(error, LimitError::PacketSize { .. }) {
+            return Self::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string());
+        }
+        Self::bad_request(error.to_string())
+    }
 }
 
 fn decoded(field: &str, base64: &str) -> Result<Bytes, Problem> {

@@ -16,7 +16,9 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::audit::Attempt;
+use super::long_urls;
 use super::problem::Problem;
+use crate::api::long_urls::PLACEHOLDER;
 
 /// The default number of entries in a page.
 const LIMIT_DEFAULT: usize = 100;
@@ -33,12 +35,14 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let query = parts.uri.query().unwrap_or_default();
-        let parsed = serde_urlencoded::from_str(query);
-        parsed
-            .map(Self)
-            .map_err(|error| Problem::bad_request(format!("invalid query parameters: {error}")))
+        let (_, query) = long_urls::split_name(&parts.uri, &parts.extensions);
+        parse_query(&query).map(Self)
     }
+}
+
+fn parse_query<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
+    serde_urlencoded::from_str(query)
+        .map_err(|error| Problem::bad_request(format!("invalid query parameters: {error}")))
 }
 
 /// A request without parameters.
@@ -56,9 +60,22 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path: Result<Path<String>, PathRejection> =
             Path::from_request_parts(parts, state).await;
-        path.map(|Path(name)| Self(name))
-            .map_err(|error| Problem::not_found(error.body_text()))
+        let Path(in_path) = path.map_err(|error| Problem::not_found(error.body_text()))?;
+        let (parameter, _) = long_urls::split_name(&parts.uri, &parts.extensions);
+        match parse_query::<NameParameter>(&parameter)?.name {
+            None => Ok(Self(in_path)),
+            Some(name) if in_path == PLACEHOLDER => Ok(Self(name)),
+            Some(_) => Err(Problem::bad_request(
+                "specify the name either in the path or in the parameter name, not both",
+            )),
+        }
     }
+}
+
+/// The parameter that replaces a placeholder in the path.
+#[derive(Deserialize)]
+struct NameParameter {
+    name: Option<String>,
 }
 
 impl Name {
@@ -97,7 +114,7 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     bytes_max: usize,
 ) -> Result<T, Problem> {
     let (parts, body) = request.into_parts();
-    check_content_type(&parts.headers)?;
+    check_content_type(&parts.headers, "application/json")?;
     let declared = parts.headers.get(header::CONTENT_LENGTH);
     let declared: Option<usize> = declared.and_then(|value| value.to_str().ok()?.parse().ok());
     if declared.is_some_and(|bytes| bytes > bytes_max) {
@@ -127,24 +144,24 @@ struct ObjectLists {
     _rules: Option<Vec<BTreeMap<String, IgnoredAny>>>,
 }
 
-/// Requires `application/json`, because browsers send some other types across origins without a
-/// preflight request.
-fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
+/// Requires a content type. A browser sends neither `application/json` nor a method override across
+/// origins without a preflight request.
+pub(super) fn check_content_type(headers: &HeaderMap, wanted: &str) -> Result<(), Problem> {
     let content_type = headers
         .get(header::CONTENT_TYPE)
         .and_then(|value| value.to_str().ok())
         .and_then(|value| value.split(';').next())
         .unwrap_or_default();
-    if content_type.trim().eq_ignore_ascii_case("application/json") {
+    if content_type.trim().eq_ignore_ascii_case(wanted) {
         return Ok(());
     }
     Err(Problem::new(
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
-        "unsupported content type: send the body with Content-Type: application/json",
+        format!("unsupported content type: send the body with Content-Type: {wanted}"),
     ))
 }
 
-async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
+pub(super) async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let mut chunks = body.into_data_stream();
     let mut read = BytesMut::new();
     while let Some(chunk) = chunks.next().await {

@@ -16,6 +16,7 @@ use session::{StoredMessage, remaining_expiry_s};
 
 use super::AdminState;
 use super::cursor;
+use super::page_size::PageSize;
 use super::problem::Problem;
 use super::publish::PUBLISHER;
 use super::request::{Name, NoParams, Params, limit};
@@ -23,6 +24,7 @@ use super::response::{Reply, ok};
 use super::subscriptions::topic_name;
 use crate::admin::query::Cluster;
 use crate::api::messages::{Cleared, Retained, RetainedMessage, RetainedPage};
+use crate::base::printable::shortened;
 use crate::cluster::broker::Broker;
 use crate::cluster::proposal::propose;
 
@@ -185,15 +187,16 @@ pub(super) async fn list(
         .map(|position| topic_name(&position.topic))
         .transpose()?;
     let mut scan = Scan::new(&cluster.broker, &filter, after.as_ref(), limit);
-    let mut items = Vec::new();
+    let (mut items, mut size) = (Vec::new(), PageSize::new(limit));
     let mut last = after.clone();
     let next = loop {
         match scan.next() {
             ScanResult::End => break None,
             ScanResult::LimitReached(resume_after) => break resume_after.or(last),
-            ScanResult::Message(_) if items.len() == limit => break last,
+            ScanResult::Message(_) if size.is_full() => break last,
             ScanResult::Message((shard, stored)) => {
                 last = Some(stored.message.topic.clone());
+                size.add(&stored.message.topic.as_str());
                 items.push(describe(&cluster.broker, shard, &stored));
             }
         }
@@ -317,8 +320,18 @@ async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<()
 }
 
 fn find(cluster: &Cluster, name: &Name) -> Result<Found, Problem> {
-    let absent = || Problem::not_found(format!("no retained message on topic {:?}", name.0));
-    let invalid = |error| Problem::not_found(format!("invalid topic name {:?}: {error}", name.0));
+    let absent = || {
+        Problem::not_found(format!(
+            "no retained message on topic {:?}",
+            shortened(&name.0)
+        ))
+    };
+    let invalid = |error| {
+        Problem::not_found(format!(
+            "invalid topic name {:?}: {error}",
+            shortened(&name.0)
+        ))
+    };
     let topic = TopicName::try_from(name.0.as_str()).map_err(invalid)?;
     let filter = TopicFilter::try_from(name.0.as_str()).map_err(invalid)?;
     let shard = cluster.broker.shard_of_topic(&topic);

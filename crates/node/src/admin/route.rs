@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::handler::Handler;
 use axum::http::{Method, StatusCode};
-use axum::middleware::{from_fn_with_state, map_response_with_state};
+use axum::middleware::{from_fn_with_state, map_request, map_response_with_state};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use tokio::sync::Semaphore;
 
@@ -15,8 +15,8 @@ use super::authorization::{Access, Gate, guard};
 use super::problem::{Problem, name_missing_quorum};
 use super::{
     AdminState, alerts, backup, bans, bridges, clients, cluster, comparison, config, dashboard,
-    events, groups, import, members, probes, publish, refusals, retained, rules, sessions, sinks,
-    subscriptions, tail, top, topic_tree, trace, users,
+    events, groups, import, long_urls, members, probes, publish, refusals, retained, rules,
+    sessions, sinks, subscriptions, tail, top, topic_tree, trace, users,
 };
 use crate::api::users::Role;
 
@@ -191,7 +191,7 @@ pub(super) fn router(state: &Arc<AdminState>) -> Router {
             .route("/", axum::routing::get(dashboard::index))
             .route("/page/{name}", axum::routing::get(dashboard::file));
     }
-    router
+    let router = router
         .fallback(|| async { Problem::not_found("route not found") })
         .method_not_allowed_fallback(|| async {
             let detail = "method not allowed: the Allow header lists the methods of this route";
@@ -201,7 +201,11 @@ pub(super) fn router(state: &Arc<AdminState>) -> Router {
             Arc::clone(state),
             name_missing_quorum,
         ))
-        .with_state(Arc::clone(state))
+        .with_state(Arc::clone(state));
+    // A layer of the router itself would run after the method has selected the handler.
+    Router::new()
+        .fallback_service(router)
+        .layer(map_request(long_urls::override_method))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use session::{DeliveryPhase, DeliveryRecord};
 
 use super::AdminState;
 use super::clients::{close, find, losses_of};
+use super::page_size::PageSize;
 use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
@@ -162,7 +163,7 @@ fn read_deliveries(
     limit: usize,
     listing: Listing,
 ) -> (Vec<Delivery>, Option<u64>) {
-    let mut items = Vec::new();
+    let (mut items, mut size) = (Vec::new(), PageSize::new(limit));
     let Some(shard) = broker.shards.shard(shard) else {
         return (items, None);
     };
@@ -183,7 +184,7 @@ fn read_deliveries(
             if !is_queued && listing == Listing::Queued {
                 continue;
             }
-            if items.len() == limit {
+            if size.is_full() {
                 return (items, Some(position));
             }
             let message = if record.body == 0 {
@@ -191,12 +192,14 @@ fn read_deliveries(
             } else {
                 shard.message(record.body)
             };
-            items.push(Delivery {
+            let item = Delivery {
                 age_s: message
                     .as_ref()
                     .map(|_| broker.ages.age_s(shard.id(), record.body)),
                 ..delivery(position, &record, message.as_deref())
-            });
+            };
+            size.add(&item);
+            items.push(item);
         }
         from = next;
     }

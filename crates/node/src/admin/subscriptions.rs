@@ -12,8 +12,9 @@ use super::AdminState;
 use super::client_scan::Scan;
 use super::clients::{find, incomplete};
 use super::cursor;
+use super::page_size::PageSize;
 use super::problem::Problem;
-use super::request::{Name, NoParams, Params, limit};
+use super::request::{Name, Params, limit};
 use super::response::{Reply, ok};
 use super::retained::qos_number;
 use crate::admin::query::{Cluster, Connections};
@@ -46,6 +47,13 @@ pub(super) struct ListParams {
 pub(super) struct MatchParams {
     topic: String,
     limit: Option<u32>,
+    cursor: Option<String>,
+}
+
+/// Query of `GET /sessions/{id}/subscriptions`: `?cursor`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SessionParams {
     cursor: Option<String>,
 }
 
@@ -135,42 +143,34 @@ pub(super) fn topic_name(text: &str) -> Result<TopicName, Problem> {
         .map_err(|error| Problem::bad_request(format!("invalid topic name {text:?}: {error}")))
 }
 
-/// Handles `GET /sessions/{id}/subscriptions`.
+/// Handles `GET /sessions/{id}/subscriptions`. Only its size limits the page.
 pub(super) async fn of_session(
     State(state): State<Arc<AdminState>>,
     name: Name,
-    _: Params<NoParams>,
+    Params(params): Params<SessionParams>,
 ) -> Reply<SubscriptionPage> {
     let cluster = state.cluster()?;
+    let first: String = cursor::decode(params.cursor.as_deref())?.unwrap_or_default();
     let (shard, view) = find(cluster, &name)?;
-    let stored =
-        cluster.broker.shards.shard(shard).and_then(|shard| {
-            shard.with_machine(|machine| machine.subscriptions_of(&view.client_id))
-        });
-    let (subscriptions, incomplete) = match stored {
-        Some(stored) => {
-            let subscriptions = stored
-                .iter()
-                .map(|(filter, subscription)| of_stored(&view.client_id, filter, subscription));
-            (subscriptions.collect::<Vec<_>>(), Vec::new())
-        }
-        None => {
-            let connections = cluster.connections(view.holder, true).await;
-            let found = view
-                .holder
-                .and_then(|holder| connections.found.get(&holder));
-            let mut live = found
-                .map(|found| found.subscriptions.clone())
-                .unwrap_or_default();
-            live.sort_by(|a, b| a.filter.cmp(&b.filter));
-            let subscriptions = live.iter().map(|live| of_live(&view.client_id, live));
-            (subscriptions.collect(), incomplete(&connections))
-        }
+    let shard = cluster.broker.shards.shard(shard);
+    let stored = shard
+        .and_then(|shard| shard.with_machine(|machine| machine.subscriptions_of(&view.client_id)));
+    let transient = view.holder.filter(|_| stored.is_none());
+    let connections = cluster.connections(transient, true).await;
+    let view = SubscriberView {
+        client_id: view.client_id,
+        holder: view.holder,
+        stored,
     };
+    let all = Selector {
+        topic: None,
+        client: None,
+    };
+    let mut rest = subscriptions(&view, &all, &connections, |filter| filter >= first.as_str());
     ok(SubscriptionPage {
-        subscriptions,
-        incomplete,
-        next_cursor: None,
+        subscriptions: PageSize::new(usize::MAX).fill(&mut rest),
+        incomplete: incomplete(&connections),
+        next_cursor: rest.next().and_then(|next| cursor::encode(&next.filter)),
     })
 }
 
@@ -198,7 +198,7 @@ async fn page(
         limit,
     );
     let mut page = Page {
-        limit,
+        size: PageSize::new(limit),
         resume: position,
         items: Vec::new(),
         incomplete: Connections::default(),
@@ -242,7 +242,7 @@ async fn page(
 
 /// A page that is being built.
 struct Page {
-    limit: usize,
+    size: PageSize,
     /// The position at which the previous page ended.
     resume: Cursor,
     items: Vec<Subscription>,
@@ -267,11 +267,10 @@ impl Page {
         let connections = cluster.connections(transient, true).await;
         self.incomplete.incomplete.extend(&connections.incomplete);
         for view in views {
-            for item in subscriptions(&view, selector, &connections) {
-                if self.is_before_cursor(&view.client_id, &item.filter) {
-                    continue;
-                }
-                if self.items.len() == self.limit {
+            let listed = self.last_listed(&view.client_id);
+            let is_unlisted = |filter: &str| listed.is_none_or(|last| filter > last);
+            for item in subscriptions(&view, selector, &connections, is_unlisted) {
+                if self.size.is_full() {
                     let last = self.items.last();
                     let client_id = last.map(|last| last.client_id.clone());
                     let filter = last.map(|last| last.filter.clone());
@@ -289,6 +288,7 @@ impl Page {
                     });
                     return false;
                 }
+                self.size.add(&item);
                 self.items.push(item);
             }
             after = Some(view.client_id);
@@ -296,28 +296,26 @@ impl Page {
         true
     }
 
-    /// Returns whether an earlier page contained this subscription.
-    fn is_before_cursor(&self, client_id: &ClientId, filter: &str) -> bool {
-        self.resume.client_id.as_deref() == Some(client_id.as_str())
-            && self
-                .resume
-                .filter
-                .as_deref()
-                .is_some_and(|last| filter <= last)
+    /// Returns the last filter of this client that an earlier page contained.
+    fn last_listed(&self, client_id: &ClientId) -> Option<&str> {
+        let is_resumed = self.resume.client_id.as_deref() == Some(client_id.as_str());
+        self.resume.filter.as_deref().filter(|_| is_resumed)
     }
 }
 
-/// Returns the selected subscriptions of one client, ordered by filter.
-fn subscriptions(
-    view: &SubscriberView,
+/// Returns the selected subscriptions of one client whose filter `is_unlisted`, ordered by filter.
+/// The client ID is copied only for those that the caller takes.
+fn subscriptions<'a>(
+    view: &'a SubscriberView,
     selector: &Selector,
     connections: &Connections,
-) -> Vec<Subscription> {
+    is_unlisted: impl Fn(&str) -> bool,
+) -> Box<dyn Iterator<Item = Subscription> + Send + 'a> {
     let mut items: Vec<Subscription> = if let Some(stored) = &view.stored {
         stored
             .iter()
-            .filter(|(filter, _)| selector.filter(filter))
-            .map(|(filter, subscription)| of_stored(&view.client_id, filter, subscription))
+            .filter(|(filter, _)| is_unlisted(filter.as_str()) && selector.filter(filter))
+            .map(|(filter, subscription)| of_stored(filter, subscription))
             .collect()
     } else {
         view.holder
@@ -325,24 +323,24 @@ fn subscriptions(
             .into_iter()
             .flat_map(|found| &found.subscriptions)
             .filter(|live| {
-                TopicFilter::try_from(live.filter.as_str())
-                    .is_ok_and(|filter| selector.filter(&filter))
+                is_unlisted(&live.filter)
+                    && TopicFilter::try_from(live.filter.as_str())
+                        .is_ok_and(|filter| selector.filter(&filter))
             })
-            .map(|live| of_live(&view.client_id, live))
+            .map(of_live)
             .collect()
     };
     items.sort_by(|a, b| a.filter.cmp(&b.filter));
-    items
+    Box::new(items.into_iter().map(|item| Subscription {
+        client_id: view.client_id.as_str().to_owned(),
+        ..item
+    }))
 }
 
-fn of_stored(
-    client_id: &ClientId,
-    filter: &TopicFilter,
-    subscription: &session::Subscription,
-) -> Subscription {
+fn of_stored(filter: &TopicFilter, subscription: &session::Subscription) -> Subscription {
     let options = subscription.options;
     Subscription {
-        client_id: client_id.as_str().to_owned(),
+        client_id: String::new(),
         filter: filter.as_str().to_owned(),
         qos: qos_number(options.qos).into(),
         no_local: options.no_local,
@@ -353,9 +351,9 @@ fn of_stored(
     }
 }
 
-fn of_live(client_id: &ClientId, live: &query::Subscription) -> Subscription {
+fn of_live(live: &query::Subscription) -> Subscription {
     Subscription {
-        client_id: client_id.as_str().to_owned(),
+        client_id: String::new(),
         filter: live.filter.clone(),
         qos: live.qos,
         no_local: live.no_local,

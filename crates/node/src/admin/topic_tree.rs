@@ -8,6 +8,7 @@ use axum::extract::State;
 use codec::{TopicFilter, TopicName};
 use serde::Deserialize;
 
+use super::page_size::PageSize;
 use super::problem::Problem;
 use super::query::activity::Question;
 use super::request::{Params, limit};
@@ -70,12 +71,13 @@ pub(super) async fn list(
     for active in reports.iter().flat_map(|report| &report.top.topics) {
         branches.change(&active.topic, |branch| branch.rate.add(active.rate));
     }
-    let next = (branches.by_name.len() > limit).then(|| branches.by_name.pop_last());
+    let mut by_name = branches.by_name.into_iter();
+    let topics = PageSize::new(limit).fill(&mut by_name.by_ref().map(|(_, branch)| branch));
     ok(TopicPage {
-        topics: branches.by_name.into_values().collect(),
+        topics,
         is_exact,
         incomplete,
-        next_cursor: next.flatten().and_then(|(name, _)| cursor::encode(&name)),
+        next_cursor: by_name.next().and_then(|(name, _)| cursor::encode(&name)),
     })
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::AdminState;
 use super::cursor;
+use super::page_size::PageSize;
 use super::problem::Problem;
 use super::request::{Json, Name, NoParams, Params, limit, read_json};
 use super::response::{Reply, ok};
@@ -67,17 +68,15 @@ pub(super) async fn list(
     let limit = limit(params.limit)?;
     let start: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let first = start.map(|start| start.first).unwrap_or_default();
-    let mut users = ClusterUser::all_from(&access.users.settings, &first);
-    let page = users.by_ref().take(limit);
-    let page = page.map(|(name, user)| User {
+    let users = ClusterUser::all_from(&access.users.settings, &first);
+    let mut users = users.map(|(name, user)| User {
         name: name.to_owned(),
         groups: user.groups,
     });
-    let page = page.collect();
-    let next_cursor = users.next().and_then(|(name, _)| {
-        let first = name.to_owned();
-        cursor::encode(&Cursor { first })
-    });
+    let page = PageSize::new(limit).fill(&mut users);
+    let next_cursor = users
+        .next()
+        .and_then(|next| cursor::encode(&Cursor { first: next.name }));
     ok(UserPage {
         users: page,
         next_cursor,

@@ -1,7 +1,30 @@
-//! Escapes the characters with which text from a client could control a terminal or forge a line.
+//! Prepares text from a client for display: escapes the characters with which it could control a
+//! terminal or forge a line, and shortens long names.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
+
+/// A longer name is shortened for display.
+const NAME_CHARS_MAX: usize = 128;
+/// The number of final characters that a shortened name keeps, because names often differ at the end.
+const TAIL_CHARS: usize = 25;
+const ELLIPSIS: &str = "...";
+
+/// Returns a name of at most 128 characters, in which `...` replaces the middle of a longer one.
+pub(crate) fn shortened(name: &str) -> Cow<'_, str> {
+    if name.chars().nth(NAME_CHARS_MAX).is_none() {
+        return Cow::Borrowed(name);
+    }
+    let head: String = name
+        .chars()
+        .take(NAME_CHARS_MAX - ELLIPSIS.len() - TAIL_CHARS)
+        .collect();
+    let start = name.char_indices().nth_back(TAIL_CHARS - 1);
+    let tail = start
+        .and_then(|(start, _)| name.get(start..))
+        .unwrap_or_default();
+    Cow::Owned(format!("{head}{ELLIPSIS}{tail}"))
+}
 
 /// Returns `text` on one line, without control characters, line separators and bidirectional
 /// controls. It allocates only if `text` has any.
@@ -66,5 +89,14 @@ mod tests {
         let escaped = printable(&json);
         assert!(!escaped.contains(needs_escape));
         assert_eq!(serde_json::from_str::<String>(&escaped).unwrap(), text);
+    }
+
+    #[test]
+    fn a_long_name_keeps_its_start_and_its_end() {
+        let longest = "ä".repeat(NAME_CHARS_MAX);
+        assert_eq!(shortened(&longest), longest);
+        let expected = format!("{}...{}7", "ä".repeat(100), "ä".repeat(24));
+        assert_eq!(shortened(&format!("{longest}7")), expected);
+        assert_eq!(expected.chars().count(), NAME_CHARS_MAX);
     }
 }

@@ -20,6 +20,7 @@ use super::{CliError, UsageError};
 use crate::admin::digest_in;
 use crate::api::Empty;
 use crate::api::events::REVOKED_LINE;
+use crate::api::long_urls::{FORM_TYPE, METHOD_HEADER, split_long};
 use crate::api::problem::{ProblemCode, ProblemDetails};
 use crate::base::secret_url::SecretUrl;
 use crate::base::text_file;
@@ -123,13 +124,29 @@ impl Api {
 
     /// Sends a `GET`, and returns the response regardless of its status and format.
     pub(super) fn get_unparsed(&self, path: &str) -> Result<Response, CliError> {
+        if let Some((path, query)) = split_long(path) {
+            return self.send_query("GET", &path, &query);
+        }
         let request = self.authorize(self.agent.get(self.url_of(path)));
         self.read(path, request.call())
     }
 
     pub(super) fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+        if let Some((path, query)) = split_long(path) {
+            return self.send_query("DELETE", &path, &query)?.parse();
+        }
         let request = self.authorize(self.agent.delete(self.url_of(path)));
         self.read(path, request.call())?.parse()
+    }
+
+    /// Sends a request whose query is too long for a URL.
+    fn send_query(&self, method: &str, path: &str, query: &str) -> Result<Response, CliError> {
+        let request = self
+            .agent
+            .post(self.url_of(path))
+            .header(METHOD_HEADER, method);
+        let request = self.authorize(request.header("content-type", FORM_TYPE));
+        self.read(path, request.send(query))
     }
 
     pub(super) fn post<T: DeserializeOwned>(

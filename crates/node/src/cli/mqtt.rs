@@ -9,14 +9,16 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::Args;
 use codec::{
-    Message, MessageProperties, Packet, PacketId, ProtocolVersion, Publish, Qos, TopicFilter,
-    TopicName, encoded_len,
+    Connack, Message, MessageProperties, Packet, PacketId, ProtocolVersion, Publish, Qos,
+    TopicFilter, TopicName, encoded_len,
 };
 use serde::Serialize;
 
 use super::mqtt_client::{BrokerArguments, Client, packet_id};
 use super::output::{OutputFormat, print_exact, print_json};
 use super::{CliError, UsageError, example};
+use crate::access::sys_topics;
+use crate::api::message_limits::check_user_properties;
 use crate::base::reason_code;
 
 /// Maximum number of unacknowledged messages; below the Receive Maximum of most brokers.
@@ -130,16 +132,30 @@ pub(super) async fn publish_all(
     arguments: &BrokerArguments,
     messages: Vec<Message>,
 ) -> Result<BTreeMap<String, String>, CliError> {
-    let mut client = Client::connect(arguments).await?;
     let mut skipped = BTreeMap::new();
+    let mut client = Client::connect(arguments).await?;
+    let qos_max = client.connack.maximum_qos.unwrap_or(Qos::ExactlyOnce);
+    let unacknowledged = messages
+        .iter()
+        .filter(|it| it.qos.min(qos_max) == Qos::AtMostOnce);
+    for topic in
+        topics_beyond_limits(&mut client, unacknowledged.map(|it| &it.topic).collect()).await?
+    {
+        let reason = "the topic exceeds mqtt.max_topic_length, mqtt.max_topic_levels or mqtt.max_packet_size: raise the limit";
+        skipped.insert(topic.as_str().to_owned(), reason.to_owned());
+    }
     for messages in messages.chunks(IN_FLIGHT_MAX) {
         let mut open = BTreeMap::new();
         for (packet_id, message) in (1..).filter_map(PacketId::new).zip(messages) {
-            let qos = message
-                .qos
-                .min(client.connack.maximum_qos.unwrap_or(Qos::ExactlyOnce));
+            let qos = message.qos.min(qos_max);
             let packet_id = (qos != Qos::AtMostOnce).then_some(packet_id);
             let topic = message.topic.as_str().to_owned();
+            if let Some(reason) = certain_rejection(message, &client.connack) {
+                skipped.insert(topic.clone(), reason);
+            }
+            if skipped.contains_key(&topic) {
+                continue;
+            }
             let publish = Packet::Publish(Publish {
                 dup: false,
                 qos,
@@ -178,6 +194,38 @@ pub(super) async fn publish_all(
     }
     client.disconnect().await?;
     Ok(skipped)
+}
+
+/// Returns a reason for rejection that is known in advance. The broker would not report it at QoS 0,
+/// or would close the connection.
+fn certain_rejection(message: &Message, connack: &Connack) -> Option<String> {
+    if message.retain && connack.retain_available == Some(false) {
+        return Some("set mqtt.retain_available to true".to_owned());
+    }
+    if !sys_topics::is_open(&message.topic, "") {
+        return Some("the topic is reserved for the broker".to_owned());
+    }
+    let checked = check_user_properties(message.properties.user_properties.len());
+    checked.err().map(|error| error.to_string())
+}
+
+/// Returns the topics that are too long or too deep for the broker. CONNACK lacks these limits, and a
+/// PUBLISH with QoS 0 has no response, but SUBSCRIBE has the same limits and a response.
+async fn topics_beyond_limits<'a>(
+    client: &mut Client,
+    mut topics: Vec<&'a TopicName>,
+) -> Result<Vec<&'a TopicName>, CliError> {
+    let mut rejected = Vec::new();
+    let sizes: [fn(&TopicName) -> usize; 2] = [|it| it.as_str().len(), |it| it.levels().count()];
+    for size in sizes {
+        topics.sort_by_key(|topic| size(topic));
+        while let Some(&largest) = topics.last()
+            && client.exceeds_topic_limits(largest).await?
+        {
+            rejected.extend(topics.pop());
+        }
+    }
+    Ok(rejected)
 }
 
 fn payload(arguments: &PublishArguments) -> Result<Bytes, CliError> {

@@ -9,7 +9,8 @@ use bytes::{Bytes, BytesMut};
 use clap::Args;
 use codec::{
     Ack, Connack, Connect, Decoder, Disconnect, Limits, Packet, PacketId, ProtocolVersion, Publish,
-    Qos, ReasonCode, Subscribe, Subscription, SubscriptionOptions, TopicFilter, Utf8, encode,
+    Qos, ReasonCode, RetainHandling, Subscribe, Subscription, SubscriptionOptions, TopicFilter,
+    TopicName, Unsubscribe, Utf8, encode, encoded_len,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -211,6 +212,64 @@ impl Client {
                 Err(rejected("SUBSCRIBE", *code, suback.reason_string.as_ref()))
             }
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns whether the broker rejects a subscription to `topic` as invalid or too large. Leaves no
+    /// subscription behind.
+    pub(super) async fn exceeds_topic_limits(
+        &mut self,
+        topic: &TopicName,
+    ) -> Result<bool, CliError> {
+        let (Ok(filter), Some(packet_id)) = (TopicFilter::try_from(topic.as_str()), packet_id())
+        else {
+            return Ok(false);
+        };
+        let options = SubscriptionOptions {
+            retain_handling: RetainHandling::DoNotSend,
+            ..SubscriptionOptions::new(Qos::AtMostOnce)
+        };
+        let subscribe = Packet::Subscribe(Subscribe {
+            packet_id,
+            subscription_identifier: None,
+            user_properties: Vec::new(),
+            subscriptions: vec![Subscription {
+                filter: filter.clone(),
+                options,
+            }],
+        });
+        let bytes = encoded_len(&subscribe, ProtocolVersion::V5).unwrap_or(usize::MAX);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        if self
+            .connack
+            .maximum_packet_size
+            .is_some_and(|max| bytes > max.get())
+        {
+            return Ok(true);
+        }
+        let response = self.exchange(&subscribe).await?;
+        let Packet::Suback(suback) = &response else {
+            return Err(unexpected(&response));
+        };
+        let unsubscribe = Packet::Unsubscribe(Unsubscribe {
+            packet_id,
+            user_properties: Vec::new(),
+            filters: vec![filter],
+        });
+        self.exchange(&unsubscribe).await?;
+        Ok(suback
+            .reason_codes
+            .contains(&ReasonCode::TopicFilterInvalid))
+    }
+
+    /// Sends a packet, and returns the next one that is not a PUBLISH.
+    async fn exchange(&mut self, packet: &Packet) -> Result<Packet, CliError> {
+        self.send(packet).await?;
+        loop {
+            let response = self.receive().await?;
+            if !matches!(response, Packet::Publish(_)) {
+                return Ok(response);
+            }
         }
     }
 

@@ -9,11 +9,15 @@ use std::io::{self, IsTerminal as _, Write as _};
 use serde::Serialize;
 
 pub(crate) use crate::base::printable::printable;
+use crate::base::printable::shortened;
 
 /// Clears the terminal and moves the cursor to the top left.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 /// The table cell for a missing value.
 pub(super) const MISSING: &str = "-";
+
+/// The last line of a table in which a cell was shortened.
+const SHORTENED_NOTE: &str = "long names are shortened; use --json to see them in full";
 
 /// The format of a command's standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +35,7 @@ pub(crate) fn print_line(line: &str) {
 
 /// Prints one or more lines to standard error.
 pub(super) fn print_to_stderr(text: &str) {
-    writeln!(io::stderr(), "{}", printable_lines(text)).ok();
+    crate::config::logging::print_to_stderr(&printable_lines(text));
 }
 
 /// Prints an error or a warning to standard error, as one line with the name of the program.
@@ -80,15 +84,22 @@ pub(super) fn to_json(document: &impl Serialize) -> String {
 }
 
 /// Formats a table with left-aligned columns, and escapes its cells. Every row must have one cell
-/// per heading.
+/// per heading. Long cells are shortened, because they would widen every row. The last column widens
+/// no other row, so it is complete, and is the place for sentences and lists.
 pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
+    let mut is_shortened = false;
+    let mut display = |(column, cell): (usize, &String)| {
+        let escaped = printable(cell);
+        if column + 1 == headings.len() {
+            return escaped.into_owned();
+        }
+        let short = shortened(&escaped);
+        is_shortened |= short != escaped;
+        short.into_owned()
+    };
     let rows: Vec<Vec<String>> = rows
         .iter()
-        .map(|row| {
-            row.iter()
-                .map(|cell| printable(cell).into_owned())
-                .collect()
-        })
+        .map(|row| row.iter().enumerate().map(&mut display).collect())
         .collect();
     let width = |column: usize, heading: &str| {
         let cells = rows.iter().filter_map(|row| row.get(column));
@@ -101,7 +112,9 @@ pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let widths: Vec<usize> = headings
         .iter()
         .enumerate()
+        .take(headings.len().saturating_sub(1))
         .map(|(column, heading)| width(column, heading))
+        .chain([0])
         .collect();
     let headings: Vec<String> = headings
         .iter()
@@ -114,6 +127,7 @@ pub(super) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
             let padded = cells.map(|(cell, width)| format!("{cell:width$}"));
             padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
         })
+        .chain(is_shortened.then(|| SHORTENED_NOTE.to_owned()))
         .collect();
     lines.join("\n")
 }
@@ -187,5 +201,15 @@ mod tests {
         assert_eq!(size(5), "5 B");
         assert_eq!(counted(1, "shard"), "1 shard");
         assert_eq!(counted(0, "shard"), "0 shards");
+    }
+
+    #[test]
+    fn a_wide_cell_is_shortened_unless_it_is_in_the_last_column() {
+        let (tabs, one) = ("\t".repeat(65_535), "1".to_owned());
+        let text = table(&["id", "n"], &[vec![tabs.clone(), one.clone()]]);
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!((lines[1].len(), lines[2]), (131, SHORTENED_NOTE));
+        let text = table(&["n", "detail"], &[vec![one, tabs.clone()]]);
+        assert_eq!(text, format!("n  detail\n1  {}", printable(&tabs)));
     }
 }

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::api::{Api, ApiArguments, Document, escaped};
+use super::api::{Api, ApiArguments, Document, escaped, query};
 use super::list::{List, ListArguments, Page, Remainder};
 use super::output::{MISSING, OutputFormat, cell, counted, print_result, table, yes_no};
 use super::{CliError, Failure, UsageError, example};
@@ -118,6 +118,8 @@ struct ClientReport {
 #[derive(Serialize, Deserialize)]
 struct Subscriptions {
     subscriptions: Vec<Document<Subscription>>,
+    #[serde(default, skip_serializing)]
+    next_cursor: Option<String>,
 }
 
 /// The `--json` output of `sessions kick --filter`.
@@ -351,7 +353,7 @@ fn show(api: &Api, id: &str, format: OutputFormat) -> Result<(), CliError> {
     let id = escaped(id);
     let report = ClientReport {
         client: api.get(&format!("{CLIENTS_PATH}/{id}"))?,
-        subscriptions: api.get(&format!("/api/v1/sessions/{id}/subscriptions"))?,
+        subscriptions: all_subscriptions(api, &format!("/api/v1/sessions/{id}/subscriptions"))?,
     };
     let details = &report.client.parsed;
     let fields = [
@@ -371,6 +373,18 @@ fn show(api: &Api, id: &str, format: OutputFormat) -> Result<(), CliError> {
     );
     print_result(format, &report, &text);
     Ok(())
+}
+
+/// Reads all pages of a session's subscriptions. The route has no `limit`.
+fn all_subscriptions(api: &Api, path: &str) -> Result<Subscriptions, CliError> {
+    let mut all: Subscriptions = api.get(path)?;
+    while let Some(cursor) = all.next_cursor.take() {
+        let page: Subscriptions =
+            api.get(&format!("{path}{}", query(&[("cursor", Some(cursor))])))?;
+        all.subscriptions.extend(page.subscriptions);
+        all.next_cursor = page.next_cursor;
+    }
+    Ok(all)
 }
 
 /// Returns a row with the name and value of each scalar field of a struct.

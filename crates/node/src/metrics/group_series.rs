@@ -2,13 +2,17 @@
 //! remove the series of a group that has ended.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 
 use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{SHARED_GROUP_BACKLOG_MESSAGES, SHARED_GROUP_OLDEST_AGE_SECONDS, TABLE};
 
 /// The number of shared subscriptions that get series of their own.
 const GROUPS_MAX: usize = 500;
+/// A longer filter is shortened in its label.
+const LABEL_BYTES_MAX: usize = 256;
 
 static GROUPS: Mutex<Vec<GroupSample>> = Mutex::new(Vec::new());
 
@@ -42,8 +46,24 @@ pub(super) fn render() -> String {
 fn select(mut groups: Vec<GroupSample>) -> Vec<GroupSample> {
     groups.sort_by_key(|group| Reverse((group.is_declared, group.messages)));
     groups.truncate(GROUPS_MAX);
+    for group in &mut groups {
+        group.filter = label(&group.filter);
+    }
+    // The hash is not cryptographic, and a repeated series would make the scrape invalid.
+    let mut labels = HashSet::new();
+    groups.retain(|group| labels.insert(group.filter.clone()));
     groups.shrink_to_fit();
     groups
+}
+
+/// Returns the filter, or its start and a hash of all of it. The second form is longer than any
+/// filter of the first, so no group can be named like the label of another.
+fn label(filter: &str) -> String {
+    if filter.len() <= LABEL_BYTES_MAX {
+        return filter.to_owned();
+    }
+    let (start, _) = filter.split_at(filter.floor_char_boundary(LABEL_BYTES_MAX));
+    format!("{start}...{:032x}", xxh3_128(filter.as_bytes()))
 }
 
 fn family(name: &str, groups: &[GroupSample], value: fn(&GroupSample) -> u64) -> String {
@@ -81,7 +101,8 @@ mod tests {
 
     #[test]
     fn declared_groups_and_large_backlogs_have_series_beyond_the_limit() {
-        let mut groups = Vec::from_iter((0..GROUPS_MAX).map(|_| sample("small", false, 1)));
+        let mut groups =
+            Vec::from_iter((0..GROUPS_MAX).map(|number| sample(&number.to_string(), false, 1)));
         groups.extend([sample("large", false, 2), sample("declared", true, 0)]);
         let kept = select(groups);
         assert_eq!(kept.len(), GROUPS_MAX);
@@ -93,5 +114,19 @@ mod tests {
         let groups = [sample("a\\\"\n", false, 3)];
         let text = family(SHARED_GROUP_BACKLOG_MESSAGES, &groups, |it| it.messages);
         assert!(text.contains(r#"_messages{group="a\\\"\n"} 3"#), "{text}");
+    }
+
+    #[test]
+    fn long_filters_get_short_and_distinct_labels() {
+        let longest = "ä".repeat(LABEL_BYTES_MAX / 2);
+        let (one, other) = (format!("{longest}1"), format!("{longest}2"));
+        let filters = [&longest, &one, &other, &label(&one), &longest.repeat(200)];
+        let kept = select(filters.map(|filter| sample(filter, false, 1)).into());
+        assert_eq!((kept.len(), &kept[0].filter), (filters.len(), &longest));
+        assert!(
+            kept[1..]
+                .iter()
+                .all(|it| it.filter.len() == LABEL_BYTES_MAX + 35)
+        );
     }
 }

@@ -17,6 +17,8 @@ use crate::metrics::causes::Row;
 
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(10_000).expect("not 0");
 const TEXT_CHARS_MAX: usize = 256;
+/// Client IDs within the default limit, and the names of cluster users, are recorded in full.
+const NAME_BYTES_MAX: usize = 1_024;
 
 /// Who was rejected, and why.
 #[derive(Clone, Debug)]
@@ -58,6 +60,11 @@ fn shortened(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
+/// Returns the part of a client ID or a username that is recorded.
+pub(crate) fn recorded_name(name: &str) -> &str {
+    name.split_at(name.floor_char_boundary(NAME_BYTES_MAX)).0
+}
+
 /// Records a rejection. `detail` replaces the general explanation of the cause.
 pub(crate) fn record(rejection: Rejection<'_>, detail: Option<&str>) {
     record_lazily(rejection, detail, || detail.map(str::to_owned));
@@ -72,8 +79,8 @@ pub(crate) fn record_lazily(
 ) {
     let key = Key {
         action: rejection.action,
-        client_id: rejection.client_id.map(shortened),
-        user: rejection.user.map(shortened),
+        client_id: rejection.client_id.map(recorded_name).map(str::to_owned),
+        user: rejection.user.map(recorded_name).map(str::to_owned),
         address: rejection.address.to_canonical(),
         reason: rejection.cause.label,
         variant: BuildHasherDefault::<DefaultHasher>::default().hash_one(variant),

@@ -110,7 +110,7 @@ pub(crate) const TABLE: [Metric; 123] = [
     ),
     gauge(
         SHARED_GROUP_BACKLOG_MESSAGES,
-        "QoS 1 and 2 messages that the members of a shared subscription have not acknowledged, for up to 500 groups. All nodes report the same value.",
+        "QoS 1 and 2 messages that the members of a shared subscription have not acknowledged, for up to 500 groups. A label has the first 256 bytes and a hash of a longer filter. All nodes report the same value.",
     ),
     gauge(
         SHARED_GROUP_OLDEST_AGE_SECONDS,

@@ -7,6 +7,7 @@ use raft_store::{Machine, Shard};
 
 use super::{MIB, warning};
 use crate::api::alerts::{Alert, AlertName};
+use crate::base::printable::shortened;
 use crate::cluster::broker::Broker;
 
 /// A queue is large from this fraction of the disk share on. The share falls as the queue grows, so
@@ -40,6 +41,7 @@ pub(super) async fn alerts(broker: &Broker) -> Vec<Alert> {
         } else {
             "has reached its limit of"
         };
+        let client_id = shortened(client_id.as_str());
         let detail = format!(
             "The queue of client {client_id} holds {} MiB, and {state} about {} MiB because disk \
              space is limited. Reconnect its consumer, or end the session",

@@ -143,9 +143,9 @@ impl Search {
     fn run(&self, node: u16, limit: usize) -> Vec<Refusal> {
         let network: Option<IpNet> = self.address.as_deref().and_then(network::parse);
         let matches = |pattern: &Option<String>, name: Option<&str>| {
-            pattern
-                .as_ref()
-                .is_none_or(|pattern| matches_pattern(pattern, name.unwrap_or_default()))
+            pattern.as_ref().is_none_or(|pattern| {
+                matches_pattern(refusals::recorded_name(pattern), name.unwrap_or_default())
+            })
         };
         refusals::find(node, limit, |client_id, user, address: IpAddr| {
             matches(&self.client, client_id)

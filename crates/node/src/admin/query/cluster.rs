@@ -33,6 +33,10 @@ const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than the five seconds that a leadership transfer may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// A peer whose reply is larger counts as unreachable. A reply can list all filters of a connection,
+/// each of up to 64 KiB.
+const REPLY_BYTES_MAX: usize = 256 << 20;
+
 /// Queries the members of the cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -99,7 +103,7 @@ impl Cluster {
     /// Creates the client. It connects to each peer on first use.
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         let peers = PerPeer::new(broker.shards.dialer(), |_, channel| {
-            QueryClient::new(channel)
+            QueryClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX)
         });
         Self { broker, peers }
     }

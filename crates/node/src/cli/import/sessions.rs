@@ -5,15 +5,18 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use codec::{Message, PayloadFormat, TopicName, Utf8};
+use codec::{Message, PayloadFormat, Qos, TopicName, Utf8};
 use serde::Serialize;
 
 use super::ImportError;
 use super::mosquitto_bridge::bridge_name;
 use super::mosquitto_db::Session;
+use crate::access::sys_topics;
 use crate::api::config::EffectiveConfig;
+use crate::api::message_limits::MessageLimits;
 use crate::api::messages::NewMessage;
 use crate::api::sessions::{NewSession, QueuedMessage, SessionImported};
+use crate::base::printable::shortened;
 use crate::cli::CliError;
 use crate::cli::api::{Api, escaped};
 use crate::cli::output::{OutputFormat, counted, print_json, print_line, printable};
@@ -51,15 +54,28 @@ pub(super) fn import(
 ) -> Result<(), CliError> {
     // Reports an invalid token once, instead of once per session.
     let config = api.get::<EffectiveConfig>("/api/v1/config")?;
-    let bytes_max = setting(&config, "mqtt.max_packet_size").and_then(parse_size);
-    let bytes_max = bytes_max.and_then(|bytes| usize::try_from(bytes).ok());
+    let limits = message_limits(&config);
+    let client_id_bytes_max = number(&config, "mqtt.max_client_id_length");
     let mut report = Report::default();
     for (client_id, mut session) in sessions {
-        let is_too_large = |message: &Message| bytes_max.is_some_and(|max| message.size() > max);
-        let too_large = session
-            .queue
-            .extract_if(.., |(message, _)| is_too_large(message));
-        let too_large: Vec<TopicName> = too_large.map(|(message, _)| message.topic).collect();
+        if client_id.len() > client_id_bytes_max {
+            report.refused += 1;
+            let note = format!(
+                "not imported: raise mqtt.max_client_id_length to at least {}",
+                client_id.len()
+            );
+            report.note(&client_id, &note);
+            continue;
+        }
+        let mut skipped = Vec::new();
+        session.queue.retain_mut(|(message, _)| {
+            let Some(reason) = adapt(message, &limits) else {
+                return true;
+            };
+            let topic = shortened(message.topic.as_str());
+            skipped.push(format!("skipped a message on {topic:?}: {reason}"));
+            false
+        });
         let bridge = bridge_session(&config, &client_id);
         if bridge.is_some() {
             session.subscriptions.clear();
@@ -70,11 +86,21 @@ pub(super) fn import(
         }
         let parts = parts(&session, bridge.is_some());
         match send(api, bridge.as_ref().unwrap_or(&client_id), parts) {
-            Ok(SessionImported { created: true }) => report.add(&client_id, &session, &too_large),
+            Ok(SessionImported { created: true }) => report.add(&client_id, &session, &skipped),
             Ok(SessionImported { created: false }) => report.existing += 1,
             Err(reason @ (CliError::Rejected(_) | CliError::UnexpectedStatus { .. })) => {
                 report.refused += 1;
                 report.note(&client_id, &format!("not imported: {reason}"));
+            }
+            Err(CliError::Unreachable {
+                source: ureq::Error::Http(_),
+                ..
+            }) => {
+                report.refused += 1;
+                report.note(
+                    &client_id,
+                    "not imported: the client ID is too long for a URL",
+                );
             }
             Err(error) => return Err(error),
         }
@@ -85,6 +111,41 @@ pub(super) fn import(
         (0, count) => Err(ImportError::MessagesSkipped { count }.into()),
         (count, _) => Err(ImportError::SessionsRejected { count }.into()),
     }
+}
+
+/// Returns the limits of the node. A key that its release lacks does not limit anything.
+fn message_limits(config: &EffectiveConfig) -> MessageLimits {
+    let packet_bytes = setting(config, "mqtt.max_packet_size").and_then(parse_size);
+    let qos = setting(config, "mqtt.max_qos").and_then(|text| text.parse::<u8>().ok());
+    MessageLimits {
+        packet_bytes_max: packet_bytes
+            .and_then(|it| it.try_into().ok())
+            .unwrap_or(usize::MAX),
+        topic_bytes_max: number(config, "mqtt.max_topic_length"),
+        topic_levels_max: number(config, "mqtt.max_topic_levels"),
+        qos_max: qos
+            .and_then(|qos| Qos::try_from(qos).ok())
+            .unwrap_or(Qos::ExactlyOnce),
+        retain_available: setting(config, "mqtt.retain_available") != Some("false"),
+        validate_payload_format: setting(config, "mqtt.validate_payload_format") == Some("true"),
+    }
+}
+
+fn number(config: &EffectiveConfig, key: &str) -> usize {
+    let number = setting(config, key).and_then(|text| text.parse().ok());
+    number.unwrap_or(usize::MAX)
+}
+
+/// Lowers the QoS and clears the RETAIN flag of a queued message if the node lacks them. Returns the
+/// reason if the node would still reject the message.
+fn adapt(message: &mut Message, limits: &MessageLimits) -> Option<String> {
+    // A queue has no messages with QoS 0.
+    message.qos = message.qos.min(limits.qos_max.max(Qos::AtLeastOnce));
+    message.retain &= limits.retain_available;
+    if !sys_topics::is_open(&message.topic, "") {
+        return Some("the topic is reserved for the broker".to_owned());
+    }
+    limits.check(message).err().map(|error| error.to_string())
 }
 
 /// Returns the value of a key without its quotes.
@@ -130,17 +191,13 @@ fn send(
 }
 
 impl Report {
-    fn add(&mut self, client_id: &str, session: &Session, too_large: &[TopicName]) {
+    fn add(&mut self, client_id: &str, session: &Session, skipped: &[String]) {
         self.imported += 1;
         self.subscriptions += session.subscriptions.len();
         self.queued += session.queue.len();
-        self.skipped += too_large.len();
-        for topic in too_large {
-            let topic = topic.as_str();
-            self.note(
-                client_id,
-                &format!("skipped a message on {topic:?} that exceeds mqtt.max_packet_size"),
-            );
+        self.skipped += skipped.len();
+        for note in skipped {
+            self.note(client_id, note);
         }
         if let open @ 1.. = session.open_handshakes {
             let note = format!(
@@ -161,7 +218,7 @@ impl Report {
             return print_json(self);
         }
         for (client_id, note) in &self.notes {
-            print_line(&format!("{client_id:?}: {}", printable(note)));
+            print_line(&format!("{:?}: {}", shortened(client_id), printable(note)));
         }
         print_line(&format!(
             "imported {} with {} and {}",
@@ -229,5 +286,38 @@ fn message(message: &Message) -> NewMessage {
         user_properties: pairs
             .map(|(name, value)| (text(name), text(value)))
             .collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::MessageProperties;
+
+    use super::*;
+
+    #[test]
+    fn a_queued_message_is_adapted_to_the_limits_or_skipped() {
+        let limits = MessageLimits {
+            packet_bytes_max: 1_024,
+            topic_bytes_max: 100,
+            topic_levels_max: 2,
+            qos_max: Qos::AtLeastOnce,
+            retain_available: false,
+            validate_payload_format: false,
+        };
+        let on = |topic: &str| Message {
+            topic: TopicName::try_from(topic).unwrap(),
+            payload: "p".into(),
+            qos: Qos::ExactlyOnce,
+            retain: true,
+            properties: MessageProperties::default(),
+        };
+        let mut message = on("a/b");
+        assert_eq!(adapt(&mut message, &limits), None);
+        assert_eq!((message.qos, message.retain), (Qos::AtLeastOnce, false));
+        for (topic, expected) in [("a/b/c", "mqtt.max_topic_levels"), ("$SYS/a", "reserved")] {
+            let reason = adapt(&mut on(topic), &limits).unwrap();
+            assert!(reason.contains(expected), "{reason}");
+        }
     }
 }
