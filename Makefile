@@ -7,6 +7,7 @@
 #   make test ONLY=name      run the tests whose names contain `name`, against the development binary
 #   make test-upgrade        test upgrades from the binary of the previous release (RELEASES=all: of every release)
 #   make swarm MINUTES=10    run random workloads against the release build (SEEDS=3,14: those rounds; BOUNDS=real: no lowered bounds)
+#   make cost MINUTES=10     search for requests that cost the release build more than its limits charge (SEEDS=3,20-30: those rounds)
 #   make test-deploy         test containers, packages, alert rules, Kubernetes and systemd; requires root
 #   make test-full SCALE=10  run all tests with their long variants and every release, and randomized tests SCALE times as long
 #   make release-check       run `make test-full`, the arm64 package under QEMU, and all mutants
@@ -34,7 +35,7 @@ DEMO ?=
 BENCH ?=
 CHAOS ?=
 
-.PHONY: package bench chaos reliability run dev check test test-upgrade swarm test-deploy test-full release-check fuzz lint deny fmt
+.PHONY: package bench chaos reliability run dev check test test-upgrade swarm cost test-deploy test-full release-check fuzz lint deny fmt
 .DEFAULT_GOAL := run
 
 run:
@@ -73,6 +74,10 @@ swarm:
 	@scripts/setup.sh run
 	@HOLDFAST_SWARM_MINUTES='$(MINUTES)' HOLDFAST_SWARM_SEEDS='$(SEEDS)' HOLDFAST_SWARM_BOUNDS='$(BOUNDS)' scripts/test.sh swarm
 
+cost:
+	@scripts/setup.sh run
+	@HOLDFAST_COST_MINUTES='$(MINUTES)' HOLDFAST_COST_SEEDS='$(SEEDS)' scripts/test.sh cost
+
 test-deploy:
 	@scripts/setup.sh deploy
 	@scripts/test.sh deploy
@@ -83,6 +88,7 @@ test-full:
 	@scripts/setup.sh deploy
 	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/test.sh --full check broker upgrade-all deploy
 	@$(MAKE) --no-print-directory swarm MINUTES=$(SCALE)
+	@$(MAKE) --no-print-directory cost MINUTES=$(SCALE)
 
 release-check:
 	@scripts/release_check.sh

@@ -27,14 +27,14 @@ ROOT = Path(__file__).resolve().parent.parent
 SCALE = int(os.environ.get("HOLDFAST_TEST_SCALE", "1"))
 
 # Each test of these suites runs in its own process; the other suites run whole.
-SPLIT_SUITES = {"suites/process", "suites/interop", "suites/swarm"}
+SPLIT_SUITES = {"suites/process", "suites/interop", "suites/swarm", "suites/cost"}
 # Nothing runs beside these suites.
 ALONE_SUITES = {"suites/nemesis", "suites/deploy"}
 # The reasons in the #[ignore] of a test that needs the binary of the previous release, or of an older one.
 NEEDS_PREVIOUS = "make test-upgrade"
 NEEDS_OLDER = "make test-upgrade RELEASES=all"
-# The reason of the test that only `make swarm` runs.
-NEEDS_SWARM = "make swarm"
+# The reasons of the tests that only these commands run.
+GENERATORS = {"make swarm", "make cost"}
 TEST_TIMEOUT_S = 600 * SCALE
 SUITE_TIMEOUT_S = 3 * TEST_TIMEOUT_S
 FAILURE_LINES_MAX = 400
@@ -156,7 +156,7 @@ def separate_tests(program: str) -> dict[str, str]:
     # libtest prints the reason only when it is told to run the test, and then does not run it.
     output = subprocess.check_output([program, "--exact", *ignored], text=True)
     reasons = re.findall(r"^test (\S+) \.\.\. ignored, (.*)$", output, re.M)
-    return {name: reason for name, reason in reasons if reason in {NEEDS_PREVIOUS, NEEDS_OLDER, NEEDS_SWARM}}
+    return {name: reason for name, reason in reasons if reason in {NEEDS_PREVIOUS, NEEDS_OLDER, *GENERATORS}}
 
 
 def is_selected(needs: str | None, releases: str | None, only: str) -> bool:
@@ -168,11 +168,11 @@ def is_selected(needs: str | None, releases: str | None, only: str) -> bool:
     ([True, False, False], [True, True, True])
     >>> selected("previous"), selected("all")
     ([False, True, False], [False, True, True])
-    >>> is_selected(NEEDS_SWARM, None, "name"), is_selected(NEEDS_SWARM, "all", "")
+    >>> is_selected("make swarm", None, "name"), is_selected("make cost", "all", "")
     (False, False)
     """
     if releases is None:
-        return needs is None or (bool(only) and needs != NEEDS_SWARM)
+        return needs is None or (bool(only) and needs not in GENERATORS)
     return needs == NEEDS_PREVIOUS or (needs == NEEDS_OLDER and releases == "all")
 
 

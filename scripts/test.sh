@@ -2,13 +2,13 @@
 # `test.sh [--full] GROUP...` runs the groups check, broker, upgrade, upgrade-all and deploy
 # (docs/TESTING.md), and ends with the time and results of each suite. `--full` adds the long variants.
 # `test.sh only TEXT` runs the tests of `make test` and `make test-upgrade` whose names contain TEXT.
-# `test.sh swarm` runs random workloads, and reports each round as it ends.
+# `test.sh swarm` and `test.sh cost` run random workloads, and report each round as it ends.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 usage() {
-    echo "usage: test.sh [--full] check|broker|upgrade|upgrade-all|deploy... | only TEXT | swarm" >&2
+    echo "usage: test.sh [--full] check|broker|upgrade|upgrade-all|deploy... | only TEXT | swarm | cost" >&2
     exit 2
 }
 
@@ -130,8 +130,13 @@ swarm() {
     scripts/cargo.sh test --release --locked "${packages[@]}" --test swarm -- --ignored random_workloads
 }
 
-if [ "$1" = swarm ]; then
-    swarm
+cost() {
+    [ -n "${HOLDFAST_TEST_BINARY:-}" ] || build_broker
+    scripts/cargo.sh test --release --locked "${packages[@]}" --test cost -- --ignored random_dimensions
+}
+
+if [ "$1" = swarm ] || [ "$1" = cost ]; then
+    "$1"
     exit
 fi
 if [ "$1" = only ]; then

@@ -1,0 +1,212 @@
+//! Derives the larger workload of a round from a seed. Pure.
+//!
+//! A change to this file or to `Workload::input` changes what every seed means.
+
+use std::collections::BTreeMap;
+
+use codec::Qos;
+use testkit::Random;
+
+use crate::workload::Dimension as D;
+use crate::workload::{AclKind, Behavior, Dimension, FACTOR, Style, Workload};
+
+const MIB: f64 = 1_048_576.0;
+
+/// The things that a workload can have many of, and the dimensions that each of them meets in a
+/// broker. A cost that is a product has one factor of each kind.
+const SUBJECTS: [(&[Dimension], &[Dimension]); 4] = [
+    (
+        &[D::Filters, D::Filters, D::Overlap],
+        &[
+            D::ClientIdLength,
+            D::FilterLength,
+            D::FilterLevels,
+            D::GroupNameLength,
+            D::AclFilters,
+            D::Clients,
+            D::Messages,
+            D::RetainedTopics,
+        ],
+    ),
+    (
+        &[D::Messages, D::Messages, D::RetainedTopics],
+        &[
+            D::TopicLength,
+            D::TopicLevels,
+            D::PayloadSize,
+            D::UserProperties,
+            D::UserPropertySize,
+            D::PropertySize,
+            D::ClientIdLength,
+            D::AclFilters,
+            D::Clients,
+        ],
+    ),
+    (
+        &[D::Clients, D::Clients, D::Reconnects],
+        &[
+            D::ClientIdLength,
+            D::UsernameLength,
+            D::WillSize,
+            D::PayloadSize,
+            D::AclFilters,
+            D::Bans,
+            D::Users,
+        ],
+    ),
+    (
+        &[D::Bans, D::Users, D::DeclaredGroups],
+        &[
+            D::ClientIdLength,
+            D::UsernameLength,
+            D::GroupNameLength,
+            D::Clients,
+            D::Messages,
+        ],
+    ),
+];
+/// Indexes into [`SUBJECTS`], by frequency.
+const SUBJECT_CHOICES: [usize; 8] = [0, 0, 0, 1, 1, 1, 2, 3];
+
+pub(crate) fn workload(seed: u64) -> Workload {
+    let random = &mut Random::new(seed);
+    let (counts, factors) = SUBJECTS[*random.choose(&SUBJECT_CHOICES)];
+    let mut dimensions = vec![*random.choose(counts), *random.choose(factors)];
+    // The third dimension is any other, so that the table above hides no combination.
+    match random.below(4) {
+        0 => dimensions.push(*random.choose(factors)),
+        1 => dimensions.push(*random.choose(&all_dimensions())),
+        _ => {}
+    }
+    let sizes = dimensions.iter().map(|it| (*it, maximum(*it, random)));
+    let sizes = BTreeMap::from_iter(sizes);
+    let mut style = style(random);
+    style.is_shared |= sizes.contains_key(&D::GroupNameLength);
+    let mut workload = Workload { sizes, style };
+    shrink(&mut workload, random);
+    workload
+}
+
+pub(crate) fn all_dimensions() -> Vec<Dimension> {
+    let listed = SUBJECTS.iter().flat_map(|(a, b)| a.iter().chain(*b));
+    let mut all = Vec::from_iter(listed.copied());
+    all.sort();
+    all.dedup();
+    all
+}
+
+/// The broker's default limit. Where it has none, or a far higher one, what takes a few seconds.
+fn maximum(dimension: Dimension, random: &mut Random) -> usize {
+    match dimension {
+        // The broker's limit, and the protocol's.
+        D::ClientIdLength => *random.choose(&[1_024, 65_000]),
+        D::FilterLevels | D::TopicLevels => 64,
+        D::UsernameLength | D::Reconnects => 1_000,
+        D::UserProperties => 1_024,
+        D::Clients | D::Bans | D::DeclaredGroups => 5_000,
+        // Leaves room for a subscriber's other filters.
+        D::Filters | D::Overlap => 9_990,
+        D::Messages | D::RetainedTopics => 20_000,
+        D::AclFilters => 25_000,
+        D::Users => 50_000,
+        D::FilterLength
+        | D::GroupNameLength
+        | D::TopicLength
+        | D::UserPropertySize
+        | D::PropertySize
+        | D::WillSize => 65_000,
+        D::PayloadSize => 1_000_000,
+    }
+}
+
+fn style(random: &mut Random) -> Style {
+    Style {
+        is_persistent: random.below(5) < 3,
+        behavior: *random.choose(&[
+            Behavior::Acknowledging,
+            Behavior::NotAcknowledging,
+            Behavior::NotReading,
+            Behavior::Offline,
+        ]),
+        qos: *random.choose(&[
+            Qos::AtMostOnce,
+            Qos::AtLeastOnce,
+            Qos::AtLeastOnce,
+            Qos::AtLeastOnce,
+            Qos::ExactlyOnce,
+        ]),
+        is_broadcast: random.below(2) == 0,
+        is_shared: random.below(6) == 0,
+        has_wildcards: random.below(4) == 0,
+        has_identifiers: random.below(4) > 0,
+        has_topic_aliases: random.below(4) == 0,
+        filters_per_packet: *random.choose(&[1, 100, 10_000, 10_000]),
+        acl: *random.choose(&[AclKind::Allow, AclKind::Deny, AclKind::AllowWithClientId]),
+    }
+}
+
+/// Halves dimensions until the workload is affordable. Each dimension has a weight of its own, so
+/// that some seeds have many small items and others have a few large ones.
+fn shrink(workload: &mut Workload, random: &mut Random) {
+    let mut weighted = Vec::new();
+    for dimension in workload.sizes.keys() {
+        weighted.extend(std::iter::repeat_n(*dimension, *random.choose(&[1, 3, 9])));
+    }
+    loop {
+        let before = excess(workload);
+        let halved = weighted.iter().filter_map(|dimension| {
+            let mut smaller = workload.clone();
+            let size = (workload.size(*dimension) / 2).max(FACTOR);
+            smaller.sizes.insert(*dimension, size);
+            // Halving a dimension that adds little to the excess would only weaken the workload.
+            (excess(&smaller) < before - 0.1 * before.min(1.0)).then_some(smaller)
+        });
+        let halved = Vec::from_iter(halved);
+        if halved.is_empty() {
+            return;
+        }
+        *workload = random.choose(&halved).clone();
+    }
+}
+
+/// How far a workload is beyond what a round can afford, or what fits a packet; 0 if it is not.
+fn excess(workload: &Workload) -> f64 {
+    let input = workload.input();
+    let size = |dimension| workload.size(dimension) as f64;
+    let filter_bytes = size(D::GroupNameLength) + size(D::FilterLength).max(size(D::TopicLength));
+    let shares = [
+        input.connects / 15_000.0,
+        input.subscriptions / 40_000.0,
+        input.deliveries / 300_000.0,
+        input.matches / 2_000_000.0,
+        input.name_bytes() / (24.0 * MIB),
+        input.sent_bytes / (320.0 * MIB),
+        input.delivered_bytes / (640.0 * MIB),
+        (input.message_bytes + size(D::WillSize)) / 1_010_000.0,
+        filter_bytes / 65_000.0,
+    ];
+    shares.iter().map(|share| share.max(1.0).log2()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_workload_is_affordable_and_can_be_divided() {
+        for seed in 0..2_000 {
+            let drawn = workload(seed);
+            assert!(excess(&drawn) == 0.0, "seed {seed}: {drawn}");
+            assert!(drawn.sizes.values().all(|size| *size >= FACTOR), "{drawn}");
+            assert!((2..=3).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
+        }
+    }
+
+    #[test]
+    fn a_few_hundred_seeds_draw_every_dimension() {
+        let drawn = (0..300).flat_map(|seed| workload(seed).sizes.into_keys());
+        assert_eq!(Vec::from_iter(BTreeSet::from_iter(drawn)), all_dimensions());
+    }
+}

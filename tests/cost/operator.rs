@@ -1,0 +1,137 @@
+//! The requests of a workload to the admin API.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+use testkit::http;
+
+use crate::connection::Traffic;
+use crate::packets::{idle_filter, name, shared};
+use crate::workload::{AclKind, Dimension as D, Workload};
+
+/// Longer than the API takes to give up.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(32);
+const CONCURRENT_REQUESTS: usize = 8;
+const USERS_PER_REQUEST: usize = 500;
+/// The lists that an operator or the dashboard reads.
+const LISTS: [&str; 10] = [
+    "clients",
+    "subscriptions",
+    "groups",
+    "retained",
+    "topics",
+    "top",
+    "bans",
+    "users",
+    "rules",
+    "alerts",
+];
+
+pub(crate) struct Operator<'a> {
+    pub(crate) address: SocketAddr,
+    pub(crate) workload: &'a Workload,
+    pub(crate) traffic: &'a Traffic,
+}
+
+impl Operator<'_> {
+    /// Adds the user of all clients, and returns its name and password, if the workload needs one.
+    pub(crate) async fn add_login(&self) -> Option<(String, String)> {
+        if !self.workload.has(D::UsernameLength) && !self.workload.has(D::Users) {
+            return None;
+        }
+        let user = name("login", 0, self.workload.size(D::UsernameLength));
+        let body = json!({"users": [{"name": user, "generate": true}]});
+        let response = self.request("POST", "/api/v1/users", &body).await?;
+        let response: Value = serde_json::from_str(&response).unwrap();
+        let password = response["secrets"][&user].as_str().unwrap().to_owned();
+        Some((user, password))
+    }
+
+    pub(crate) async fn replace_rules(&self) {
+        let workload = self.workload;
+        if !workload.has(D::AclFilters) {
+            return;
+        }
+        let (effect, last_level) = match workload.style.acl {
+            AclKind::Allow => ("allow", "#"),
+            AclKind::Deny => ("deny", "#"),
+            AclKind::AllowWithClientId => ("allow", "%c"),
+        };
+        let topics = (0..workload.size(D::AclFilters)).map(|it| format!("site/{it}/{last_level}"));
+        let actions = ["publish", "subscribe"];
+        let rules = json!({"rules": [
+            {"who": "all", "allow": actions, "topics": ["bystander"]},
+            {"who": "all", effect: actions, "topics": Vec::from_iter(topics)},
+            {"who": "all", "allow": actions, "topics": ["#"]},
+        ]});
+        self.request("PUT", "/api/v1/rules", &rules).await;
+    }
+
+    /// Adds the users, bans and declared groups, none of which concerns a client.
+    pub(crate) async fn add_records(&self) {
+        let size = |dimension| self.workload.size(dimension);
+        let numbers = Vec::from_iter(0..size(D::Users));
+        let users = numbers.chunks(USERS_PER_REQUEST).map(|numbers| {
+            let user = |it: &usize| name("user", *it, size(D::UsernameLength));
+            let users = numbers
+                .iter()
+                .map(|it| json!({"name": user(it), "generate": true}));
+            json!({"users": Vec::from_iter(users)})
+        });
+        for body in users {
+            self.request("POST", "/api/v1/users", &body).await;
+        }
+        let bans = (0..size(D::Bans)).map(|number| {
+            let target = match number % 3 {
+                0 => name("client:banned", number, size(D::ClientIdLength)),
+                1 => name("user:banned", number, size(D::UsernameLength)),
+                _ => format!("net:10.{}.{}.0/24", number / 256, number % 256),
+            };
+            ("/api/v1/bans", json!({"target": target}))
+        });
+        let groups = (0..size(D::DeclaredGroups)).map(|number| {
+            let filter = idle_filter(self.workload, "declared", number);
+            let filter = shared(self.workload, number, &filter);
+            ("/api/v1/groups", json!({"filter": filter}))
+        });
+        futures::stream::iter(bans.chain(groups))
+            .for_each_concurrent(CONCURRENT_REQUESTS, async |(path, body)| {
+                self.request("POST", path, &body).await;
+            })
+            .await;
+    }
+
+    /// Reads the first page of every list, and returns the size of `/metrics`.
+    pub(crate) async fn inspect(&self) -> usize {
+        let metrics = self.request("GET", "/metrics", &Value::Null).await;
+        for list in LISTS {
+            let path = format!("/api/v1/{list}");
+            self.request("GET", &path, &Value::Null).await;
+        }
+        metrics.map_or(0, |text| text.len())
+    }
+
+    /// Returns the body of a successful response.
+    async fn request(&self, method: &str, path: &str, body: &Value) -> Option<String> {
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let headers = [("Content-Type", "application/json")];
+        let response = http::try_request(self.address, (method, path), &headers, &body);
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
+        self.traffic
+            .bytes
+            .update(|bytes| bytes + path.len() + body.len());
+        match response {
+            Ok(Some(response)) if response.status < 300 => Some(response.body),
+            _ => {
+                self.traffic.rejections.update(|count| count + 1);
+                None
+            }
+        }
+    }
+}
