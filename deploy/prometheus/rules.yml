@@ -129,13 +129,13 @@ groups:
           description: 'Clients that verify the certificate cannot connect after it expires.'
           runbook: docs/operations/alerts.md#holdfastcertexpiressoon
       - alert: HoldfastFdsNearLimit
-        expr: 'process_open_fds{job="holdfast"} / process_max_fds{job="holdfast"} > 0.8'
+        expr: 'process_open_fds{job="holdfast"} / process_max_fds{job="holdfast"} > 0.8 or (process_open_fds{job="holdfast"} / process_max_fds{job="holdfast"} and on (job, instance) rate(holdfast_connections_rejected_total{job="holdfast",reason="open_files"}[5m]) > 0)'
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: '{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptor limit'
-          description: 'At the limit, the node cannot accept new connections.'
+          description: 'The node rejects new connections when only its own reserve remains.'
           runbook: docs/operations/alerts.md#holdfastfdsnearlimit
       - alert: HoldfastConnectionChurn
         expr: 'sum by (job, cluster) (rate(holdfast_connections_opened_total{job="holdfast"}[5m])) * 60 > clamp_min(sum by (job, cluster) (holdfast_connections{job="holdfast"}), 100)'

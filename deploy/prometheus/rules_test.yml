@@ -427,7 +427,25 @@ tests:
           - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
             exp_annotations:
               summary: 'n1:8080 is using 90% of its file descriptor limit'
-              description: 'At the limit, the node cannot accept new connections.'
+              description: 'The node rejects new connections when only its own reserve remains.'
+              runbook: docs/operations/alerts.md#holdfastfdsnearlimit
+  - name: HoldfastFdsNearLimit (warning) fires if clients have used their share
+    interval: 1m
+    input_series:
+      - series: 'process_open_fds{job="holdfast",instance="n1:8080"}'
+        values: '600x20'
+      - series: 'process_max_fds{job="holdfast",instance="n1:8080"}'
+        values: '1000x20'
+      - series: 'holdfast_connections_rejected_total{job="holdfast",instance="n1:8080",listener="tcp",reason="open_files"}'
+        values: '0+5x20'
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: HoldfastFdsNearLimit
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "instance": "n1:8080", "severity": "warning"}
+            exp_annotations:
+              summary: 'n1:8080 is using 60% of its file descriptor limit'
+              description: 'The node rejects new connections when only its own reserve remains.'
               runbook: docs/operations/alerts.md#holdfastfdsnearlimit
   - name: HoldfastFdsNearLimit (warning) does not fire
     interval: 1m

@@ -5,6 +5,7 @@ pub(crate) mod boundary;
 pub(crate) mod bulk;
 pub(crate) mod cases;
 pub(crate) mod exchange;
+pub(crate) mod launcher;
 pub(crate) mod load;
 pub(crate) mod mosquitto;
 pub(crate) mod operator;

@@ -85,7 +85,7 @@ use crate::metrics::Exporter;
 use crate::transport::ListenerCertificate;
 
 /// The maximum number of concurrent connections; further ones wait in the listen backlog.
-const CONNECTIONS_MAX: usize = 64;
+pub(crate) const CONNECTIONS_MAX: usize = 64;
 /// An inactive connection is closed after this time. It exceeds the usual scrape interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 

@@ -45,6 +45,7 @@ use crate::config::{Bind, Config, Loaded};
 use crate::error::StartError;
 use crate::metrics::Exporter;
 use crate::metrics::count::Idle;
+use crate::open_files::ClientFiles;
 use crate::reload::cluster_secret::ClusterSecret;
 use crate::reload::{CredentialFiles, Reloader, Reread};
 use crate::server::{Prepared, Server};
@@ -70,7 +71,7 @@ pub(crate) async fn run(
 ) -> Result<(), StartError> {
     let mut signals = StopSignals::install(Hangup::Reloads)?;
     let credentials = CredentialFiles::watch(&config);
-    open_files::raise_limit(&config);
+    let files = ClientFiles::new(&config)?;
     listener::container::warn_if_unreachable(&config);
     let exporter = Exporter::install()?;
     config.cluster.adopts_shards = entries
@@ -100,7 +101,17 @@ pub(crate) async fn run(
     let admin = Admin::bind(&config.admin, tls.admin()).await?;
     let admin = admin.serve(Arc::clone(&health), exporter, entries.clone(), stop.clone());
     let started = match &data_dir {
-        Ok(data_dir) => start(data_dir, config, tls, Arc::clone(&health), &mut signals).await,
+        Ok(data_dir) => {
+            start(
+                data_dir,
+                config,
+                tls,
+                Arc::clone(&health),
+                files,
+                &mut signals,
+            )
+            .await
+        }
         Err(error) => Err(StartError::InvalidDataDir(error.to_string())),
     };
     match started {
@@ -145,6 +156,7 @@ async fn start(
     config: Config,
     tls: Arc<TlsStore>,
     health: Arc<Health>,
+    files: ClientFiles,
     signals: &mut StopSignals,
 ) -> Result<Option<Server>, StartError> {
     let secret_file = FileWatch::new(config.cluster.secret_file.iter().cloned().collect());
@@ -155,7 +167,7 @@ async fn start(
     }
     loop {
         match wait_to_join(&mut prepared, signals).await {
-            Ok(true) => return Server::start(prepared).await.map(Some),
+            Ok(true) => return Server::start(prepared, files).await.map(Some),
             Ok(false) => return Ok(None),
             Err(StartError::OtherShards(shards)) => {
                 tracing::info!(shards, "adopting the shard count of the cluster");

@@ -21,12 +21,13 @@ use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 use crate::metrics::refusals;
+use crate::open_files::ClientFiles;
 use crate::transport::Origin;
 use crate::transport::{Accepted, Gate, Refusal};
 
 use socket::Socket;
 
-/// The delay after `accept` fails, typically because the process is out of file descriptors.
+/// The delay after `accept` fails, for example because the host is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The delay between attempts to bind an address that is in use.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -64,6 +65,7 @@ impl Listener {
         self,
         broker: Arc<Broker>,
         connections: TaskTracker,
+        files: &ClientFiles,
         stop: CancellationToken,
     ) {
         let max = usize::try_from(self.config.max_connections).unwrap_or(usize::MAX);
@@ -84,6 +86,14 @@ impl Listener {
                 count::connection_rejected(&name, RejectCause::MaxConnections);
                 continue;
             };
+            let Some(file) = files.take() else {
+                tracing::warn!(
+                    listener = self.config.name,
+                    "rejected a connection at the open file limit; raise the limit (LimitNOFILE, ulimit -Hn)"
+                );
+                count::connection_rejected(&name, RejectCause::OpenFiles);
+                continue;
+            };
             let (broker, gate) = (Arc::clone(&broker), Arc::clone(&gate));
             let origin = Origin {
                 address: address.unwrap_or(UNIX_CLIENT),
@@ -98,7 +108,7 @@ impl Listener {
             };
             connections.spawn(async move {
                 serve(broker, &gate, stream, origin).await;
-                drop(slot);
+                drop((slot, file));
             });
         }
     }
@@ -120,12 +130,17 @@ impl ClosedListener {
 }
 
 /// Accepts clients on one listener, and closes it while the node is drained.
-pub(crate) async fn listen(broker: Arc<Broker>, mut listener: Listener, connections: TaskTracker) {
+pub(crate) async fn listen(
+    broker: Arc<Broker>,
+    mut listener: Listener,
+    connections: TaskTracker,
+    files: ClientFiles,
+) {
     loop {
         let closed = listener.closed();
         let accepting = broker.drain.accepting();
         listener
-            .run(Arc::clone(&broker), connections.clone(), accepting)
+            .run(Arc::clone(&broker), connections.clone(), &files, accepting)
             .await;
         broker.drain.wait_until_serving().await;
         listener = loop {

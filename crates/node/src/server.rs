@@ -77,6 +77,7 @@ use crate::error::StartError;
 use crate::identity_of;
 use crate::listener::{Listener, listen};
 use crate::metrics::{count, history};
+use crate::open_files::ClientFiles;
 use crate::reload;
 use crate::trace::{Collector, Exporter};
 use crate::transport::TlsStore;
@@ -207,7 +208,7 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError`] if the data directory cannot be read or a configured address is invalid.
-    pub(crate) async fn start(prepared: Prepared) -> Result<Self, StartError> {
+    pub(crate) async fn start(prepared: Prepared, files: ClientFiles) -> Result<Self, StartError> {
         let Prepared {
             config,
             health,
@@ -249,7 +250,7 @@ impl Server {
             let broker = Arc::clone(&server.broker);
             server
                 .tasks
-                .spawn(listen(broker, listener, connections.clone()));
+                .spawn(listen(broker, listener, connections.clone(), files.clone()));
         }
         server.broker.health.pass(Check::Listeners);
         Ok(server)

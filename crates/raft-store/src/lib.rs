@@ -141,6 +141,8 @@ pub use storage::config_error::TimeoutError;
 #[cfg(feature = "raft")]
 pub use storage::error::{StoreError, WriteError};
 #[cfg(feature = "raft")]
+pub use storage::open_files::storage_files_max;
+#[cfg(feature = "raft")]
 pub use transport::dialer::{Dialer, PeerChannel, Stamp};
 #[cfg(feature = "raft")]
 pub use transport::identify::{IdentifyClient, IdentifyError, IdentifyService, Introduction};
@@ -149,4 +151,6 @@ pub use transport::identity::caller;
 #[cfg(feature = "raft")]
 pub use transport::per_peer::PerPeer;
 #[cfg(feature = "raft")]
-pub use transport::security::{PeerSecret, PeerSecurity, PeerTls, incoming, refuse_peer};
+pub use transport::security::{
+    PEER_SOCKETS_MAX, PeerSecret, PeerSecurity, PeerTls, incoming, refuse_peer,
+};

@@ -11,6 +11,7 @@
 //! | `inspection.rs` | The read-only check of log and state at startup |
 //! | `log_store.rs` | The Raft log of one shard, as openraft's storage interface |
 //! | `log_writer.rs` | The thread that writes and fsyncs the logs of all shards |
+//! | `open_files.rs` | The share of the open file limit that the databases use |
 //! | `retention.rs` | When and how far a log is compacted |
 //! | `type_config.rs` | Type declarations for openraft |
 //! | `wal.rs` | Detection of write-ahead log corruption at startup |
@@ -25,6 +26,7 @@ pub mod history;
 pub(crate) mod inspection;
 pub mod log_store;
 pub mod log_writer;
+pub(crate) mod open_files;
 pub(crate) mod retention;
 pub mod runtime;
 pub mod type_config;

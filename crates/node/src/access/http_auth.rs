@@ -37,7 +37,7 @@ use exchange::{Login, Request, Response};
 pub(crate) use decision::{Admission, Rejection};
 
 /// The maximum number of requests in flight. Each one blocks a thread.
-const CONCURRENT_REQUESTS_MAX: usize = 64;
+pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 64;
 
 /// A client of the service that `auth.http` specifies.
 #[derive(Debug)]

@@ -36,6 +36,7 @@ pub(crate) enum RejectCause {
     MaximumPacketSize,
     MemoryHigh,
     NoLease,
+    OpenFiles,
     Owner,
     Password,
     PayloadFormat,
@@ -160,6 +161,7 @@ impl RejectCause {
                 "too many concurrent logins; try again later",
             ),
             Self::MaxConnections => row("max_connections", ReasonCode::ServerBusy, ""),
+            Self::OpenFiles => row("open_files", ReasonCode::ServerBusy, ""),
             Self::MaxQos => row(
                 "max_qos",
                 ReasonCode::QosNotSupported,

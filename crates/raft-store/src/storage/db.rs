@@ -213,6 +213,7 @@ fn options(budget: StorageSizes, env: &Env, blocks: &BlockBasedOptions) -> Optio
     options.set_keep_log_file_num(3);
     options.set_log_level(LogLevel::Warn);
     options.set_stats_dump_period_sec(0);
+    super::open_files::limit_tables(&mut options);
     options
 }
 

@@ -7,6 +7,7 @@
 //! Invariants:
 //! - A handshake is limited to [`HANDSHAKE_TIMEOUT`], and at most [`HANDSHAKES_MAX`] are in
 //!   progress.
+//! - At most [`ACCEPTED_MAX`] accepted connections are open, including those in a handshake.
 //! - Every refusal is counted; each refused peer is logged once a minute.
 
 mod refusals;
@@ -16,12 +17,14 @@ mod tls;
 use std::borrow::Borrow;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
@@ -33,6 +36,13 @@ pub use tls::PeerTls;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum concurrent handshakes; further connections wait to be accepted.
 const HANDSHAKES_MAX: usize = 64;
+/// The connections that the other members of the largest cluster open to one node: one per service,
+/// and a few probes.
+const MEMBER_CONNECTIONS_MAX: usize = 6 * 16;
+/// Maximum open connections of the cluster port; further ones wait to be accepted.
+const ACCEPTED_MAX: usize = MEMBER_CONNECTIONS_MAX + HANDSHAKES_MAX;
+/// The number of file descriptors to reserve for connections to and from peers.
+pub const PEER_SOCKETS_MAX: usize = ACCEPTED_MAX + MEMBER_CONNECTIONS_MAX;
 /// Delay after `accept` fails, for example when file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -49,25 +59,33 @@ pub enum PeerSecurity {
 }
 
 impl PeerSecurity {
-    async fn accept(&self, socket: TcpStream) -> io::Result<PeerIo> {
+    async fn accept(&self, socket: TcpStream) -> io::Result<Socket> {
         match self {
-            Self::Open => Ok(PeerIo::Tcp(socket)),
-            Self::Secret(secret) => secret.accept(socket).await.map(PeerIo::Tcp),
-            Self::Tls(tls) => Ok(PeerIo::Tls(Box::new(tls.accept(socket).await?))),
+            Self::Open => {
+                // A peer sends immediately. An idle connection must time out, and free its slot.
+                socket.peek(&mut [0]).await?;
+                Ok(Socket::Tcp(socket))
+            }
+            Self::Secret(secret) => secret.accept(socket).await.map(Socket::Tcp),
+            Self::Tls(tls) => Ok(Socket::Tls(Box::new(tls.accept(socket).await?))),
         }
     }
 
     /// Authenticates the peer at `host` on a new connection.
     pub(crate) async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<PeerIo> {
         let secured = match self {
-            Self::Open => return Ok(PeerIo::Tcp(socket)),
-            Self::Secret(secret) => secret.connect(socket).await.map(PeerIo::Tcp),
+            Self::Open => Ok(Socket::Tcp(socket)),
+            Self::Secret(secret) => secret.connect(socket).await.map(Socket::Tcp),
             Self::Tls(tls) => tls
                 .connect(host, socket)
                 .await
-                .map(|stream| PeerIo::Tls(Box::new(stream))),
+                .map(|stream| Socket::Tls(Box::new(stream))),
         };
-        secured.inspect_err(|error| self.report(host, error))
+        let socket = secured.inspect_err(|error| self.report(host, error))?;
+        Ok(PeerIo {
+            socket,
+            _slot: None,
+        })
     }
 
     /// Counts and logs a failed authentication. A disconnect is not counted, because the peer may
@@ -92,15 +110,21 @@ pub fn incoming(
     listener: impl Borrow<TcpListener> + Send + Sync,
     security: PeerSecurity,
 ) -> impl Stream<Item = io::Result<PeerIo>> + Send {
-    let sockets = stream::unfold(listener, |listener| async move {
+    let slots = Arc::new(Semaphore::new(ACCEPTED_MAX));
+    let sockets = stream::unfold((listener, slots), |(listener, slots)| async move {
+        // The semaphore is never closed.
+        let slot = Arc::clone(&slots).acquire_owned().await.ok()?;
         let socket: &TcpListener = listener.borrow();
-        Some((socket.accept().await, listener))
+        Some(((socket.accept().await, slot), (listener, slots)))
     });
-    let secured = sockets.map(move |accepted| {
+    let secured = sockets.map(move |(accepted, slot)| {
         let security = security.clone();
         async move {
             match accepted {
-                Ok((socket, address)) => secured(&security, socket, address.ip()).await,
+                Ok((socket, address)) => Some(PeerIo {
+                    socket: secured(&security, socket, address.ip()).await?,
+                    _slot: Some(slot),
+                }),
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a peer connection");
                     sleep(ACCEPT_RETRY_DELAY).await;
@@ -118,7 +142,7 @@ async fn secured(
     security: &PeerSecurity,
     socket: TcpStream,
     address: std::net::IpAddr,
-) -> Option<PeerIo> {
+) -> Option<Socket> {
     // tonic sets no options on sockets that it did not open. Without this, small messages wait up
     // to 40 ms for the delayed ACK of earlier ones.
     if let Err(error) = socket.set_nodelay(true) {
@@ -130,6 +154,7 @@ async fn secured(
             security.report(&address.to_string(), &error);
             None
         }
+        Err(_elapsed) if matches!(security, PeerSecurity::Open) => None,
         Err(_elapsed) => {
             refuse_peer(&address.to_string(), "timeout", "handshake timed out");
             None
@@ -139,7 +164,14 @@ async fn secured(
 
 /// A connection between nodes.
 #[derive(Debug)]
-pub enum PeerIo {
+pub struct PeerIo {
+    socket: Socket,
+    /// Counts an accepted connection toward [`ACCEPTED_MAX`].
+    _slot: Option<OwnedSemaphorePermit>,
+}
+
+#[derive(Debug)]
+enum Socket {
     /// A plain TCP connection, not encrypted.
     Tcp(TcpStream),
     /// A TCP connection encrypted with TLS.
@@ -150,9 +182,9 @@ impl Connected for PeerIo {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
-        match self {
-            Self::Tcp(socket) => socket.connect_info(),
-            Self::Tls(stream) => stream.get_ref().0.connect_info(),
+        match &self.socket {
+            Socket::Tcp(socket) => socket.connect_info(),
+            Socket::Tls(stream) => stream.get_ref().0.connect_info(),
         }
     }
 }
@@ -163,9 +195,9 @@ impl AsyncRead for PeerIo {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
-            Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+        match &mut self.get_mut().socket {
+            Socket::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
+            Socket::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
 }
@@ -176,9 +208,9 @@ impl AsyncWrite for PeerIo {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_write(context, bytes),
-            Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+        match &mut self.get_mut().socket {
+            Socket::Tcp(socket) => Pin::new(socket).poll_write(context, bytes),
+            Socket::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
@@ -187,30 +219,59 @@ impl AsyncWrite for PeerIo {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_write_vectored(context, slices),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+        match &mut self.get_mut().socket {
+            Socket::Tcp(socket) => Pin::new(socket).poll_write_vectored(context, slices),
+            Socket::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
         }
     }
 
     fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Tcp(socket) => socket.is_write_vectored(),
-            Self::Tls(stream) => stream.is_write_vectored(),
+        match &self.socket {
+            Socket::Tcp(socket) => socket.is_write_vectored(),
+            Socket::Tls(stream) => stream.is_write_vectored(),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_flush(context),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(context),
+        match &mut self.get_mut().socket {
+            Socket::Tcp(socket) => Pin::new(socket).poll_flush(context),
+            Socket::Tls(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tcp(socket) => Pin::new(socket).poll_shutdown(context),
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+        match &mut self.get_mut().socket {
+            Socket::Tcp(socket) => Pin::new(socket).poll_shutdown(context),
+            Socket::Tls(stream) => Pin::new(stream).poll_shutdown(context),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_beyond_the_limit_waits_until_another_closes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let connect = async || {
+            let mut socket = TcpStream::connect(address).await.unwrap();
+            socket.write_all(b"P").await.unwrap();
+            socket
+        };
+        let mut incoming = pin!(incoming(listener, PeerSecurity::Open));
+        let mut open = Vec::new();
+        for _ in 0..ACCEPTED_MAX {
+            open.push((connect().await, incoming.next().await.unwrap().unwrap()));
+        }
+        let _waiting = connect().await;
+        assert!(timeout(ACCEPT_RETRY_DELAY, incoming.next()).await.is_err());
+        open.pop();
+        assert!(incoming.next().await.unwrap().is_ok());
     }
 }
