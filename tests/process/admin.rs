@@ -6,6 +6,7 @@ mod dashboard;
 mod durations;
 mod incidents;
 mod long_names;
+mod log_output;
 mod losses;
 mod message_limits;
 mod openapi;

@@ -41,7 +41,7 @@ use crate::base::file_watch::FileWatch;
 use crate::cluster::health::{Check, Health};
 use crate::cluster::{REMINDER_INTERVAL, join};
 use crate::config::value::Origin;
-use crate::config::{Bind, Config, Loaded};
+use crate::config::{Bind, Config, Loaded, logging};
 use crate::error::StartError;
 use crate::metrics::Exporter;
 use crate::metrics::count::Idle;
@@ -72,6 +72,7 @@ pub(crate) async fn run(
     let mut signals = StopSignals::install(Hangup::Reloads)?;
     let credentials = CredentialFiles::watch(&config);
     let files = ClientFiles::new(&config)?;
+    tokio::spawn(logging::report_lost_lines());
     listener::container::warn_if_unreachable(&config);
     let exporter = Exporter::install()?;
     config.cluster.adopts_shards = entries

@@ -11,6 +11,7 @@ use std::time::Duration;
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 
 use crate::base::version;
+use crate::config::logging;
 use crate::error::StartError;
 
 pub(crate) mod causes;
@@ -82,6 +83,7 @@ impl Exporter {
 
     /// Renders the metrics in the Prometheus text format. Reads `/proc`.
     pub(crate) fn render(&self) -> String {
+        record_lost_log_lines();
         let mut text = self.prometheus.render();
         text.push_str(&group_series::render());
         text.push_str(&process::render());
@@ -98,6 +100,18 @@ impl Exporter {
                 prometheus.run_upkeep();
             }
         })
+    }
+}
+
+/// Copies the counts of the log, which starts before the exporter and cannot import it.
+fn record_lost_log_lines() {
+    let lost = logging::lost_lines();
+    for (reason, lines) in [
+        ("rate_limit", lost.suppressed),
+        ("output", lost.dropped),
+        ("audit_output", lost.audit),
+    ] {
+        ::metrics::counter!(LOG_LINES_DROPPED_TOTAL, "reason" => reason).absolute(lines);
     }
 }
 

@@ -20,8 +20,18 @@ use crate::demo;
 /// How long a node that has stopped waits for its blocking threads.
 const EXIT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
+/// Flushes the log when it is dropped, which also happens if the main thread panics.
+struct FlushLog;
+
+impl Drop for FlushLog {
+    fn drop(&mut self) {
+        logging::flush();
+    }
+}
+
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
+    let _flush = FlushLog;
     let (command, format) = Arguments::parse().into_command();
     match execute(&command, format) {
         Ok(()) => ExitCode::SUCCESS,
@@ -106,7 +116,7 @@ fn execute(command: &Command, format: OutputFormat) -> Result<(), CliError> {
 /// Runs a node until a signal stops it.
 fn run_node(arguments: &RunArguments) -> Result<(), CliError> {
     let loaded = arguments.load()?;
-    logging::init(&loaded.config.log);
+    logging::init(&loaded.config.log).map_err(|error| CliError::io("start", "the log", error))?;
     arguments.log_start(&loaded.config);
     crate::base::thresholds::load().map_err(super::error::UsageError::from)?;
     arguments.watch_stdin();
@@ -117,6 +127,7 @@ fn run_node(arguments: &RunArguments) -> Result<(), CliError> {
     let stopped = runtime.block_on(crate::run(loaded, reread));
     // Dropping the runtime would wait indefinitely for a thread that is blocked on a full disk.
     runtime.shutdown_timeout(EXIT_TIMEOUT);
+    logging::report_suppressed();
     stopped.map_err(|error| error.located(&entries))?;
     tracing::info!("stopped");
     Ok(())

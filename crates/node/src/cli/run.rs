@@ -84,6 +84,7 @@ fn stop_when_stdin_ends() {
     // Try a graceful shutdown through the SIGTERM handler before exiting forcibly.
     rustix::process::kill_process(own, rustix::process::Signal::TERM).ok();
     std::thread::sleep(ORPHAN_STOP_TIMEOUT);
+    config::logging::flush();
     std::process::exit(1);
 }
 

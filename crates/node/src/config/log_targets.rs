@@ -6,13 +6,15 @@ use std::fmt;
 
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
-use tracing::{Event, Metadata, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
+
+use crate::config::logging;
 
 /// Pairs of a module path and its released log target.
 const KEPT: &[(&str, &str)] = &[
@@ -118,12 +120,12 @@ const KEPT: &[(&str, &str)] = &[
 ];
 
 /// Returns the log target of a module.
-fn target_of(module: &str) -> &str {
+pub(super) fn target_of(module: &str) -> &str {
     let kept = KEPT.iter().find(|(path, _)| *path == module);
     kept.map_or(module, |(_, target)| target)
 }
 
-/// Filters log events by level and released target.
+/// Filters log events by level and released target, and applies the rate limit.
 #[derive(Debug)]
 pub(crate) struct ByTarget(pub(crate) Targets);
 
@@ -145,6 +147,15 @@ impl<S: Subscriber> Layer<S> for ByTarget {
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
         self.passes(metadata)
+    }
+
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        // An operator who enables `debug` for a target gets all of its lines.
+        let metadata = event.metadata();
+        let target = target_of(metadata.target());
+        *metadata.level() >= Level::DEBUG
+            || self.0.would_enable(target, &Level::DEBUG)
+            || logging::admits(event)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {

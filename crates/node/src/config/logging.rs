@@ -5,6 +5,9 @@
 //! dozens of warnings per second while a peer is offline.
 
 mod escaping;
+mod output;
+mod rate_limit;
+mod writer;
 
 use std::io::{self, IsTerminal as _};
 use std::sync::OnceLock;
@@ -14,12 +17,16 @@ use tracing::Level;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::Registry;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::escaping::{EscapedFields, EscapedJson};
+use self::output::Output;
+pub(super) use self::output::admits;
+pub(crate) use self::output::{
+    flush, lost_lines, print_to_stderr, report_lost_lines, report_suppressed,
+};
 use crate::base::audit;
 use crate::config::log_targets::{ByTarget, WithTarget};
 use crate::config::{LogConfig, LogFormat, LogTarget};
@@ -168,12 +175,15 @@ fn targets(target: &str) -> Option<Vec<String>> {
     })
 }
 
-/// Initializes logging for this process. Later calls have no effect, so that tests can start
-/// several nodes in one process.
-pub(crate) fn init(config: &LogConfig) {
-    let (writer, is_terminal) = match config.target {
-        LogTarget::Stderr => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
-        LogTarget::Stdout => (BoxMakeWriter::new(io::stdout), io::stdout().is_terminal()),
+/// Initializes logging for this process. Call [`flush`] before the process exits.
+///
+/// # Errors
+/// The thread that writes the log cannot be started.
+pub(crate) fn init(config: &LogConfig) -> io::Result<()> {
+    let writer = Output::start(config.target)?;
+    let is_terminal = match config.target {
+        LogTarget::Stderr => io::stderr().is_terminal(),
+        LogTarget::Stdout => io::stdout().is_terminal(),
     };
     let is_text = match config.format {
         LogFormat::Auto => is_terminal,
@@ -206,6 +216,7 @@ pub(crate) fn init(config: &LogConfig) {
         let level = Mutex::new(config.level.clone());
         ACTIVE_FILTER.set(ActiveFilter { handle, level }).ok();
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -60,6 +60,8 @@ pub(crate) const OVERLOAD_STATE: &str = "holdfast_overload_state";
 /// Unix timestamp of the last successful configuration load.
 pub(crate) const CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS: &str =
     "holdfast_config_last_reload_success_timestamp_seconds";
+/// Log lines that were not written. Label `reason`: `rate_limit`, `output`, `audit_output`.
+pub(crate) const LOG_LINES_DROPPED_TOTAL: &str = "holdfast_log_lines_dropped_total";
 /// 1 while this node is drained.
 pub(crate) const DRAINING: &str = "holdfast_draining";
 /// 1 while this node does not participate in its cluster. Label `reason`: `waits`, `stays_out`.

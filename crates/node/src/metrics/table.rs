@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 123] = [
+pub(crate) const TABLE: [Metric; 124] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -63,6 +63,10 @@ pub(crate) const TABLE: [Metric; 123] = [
     gauge(
         CONFIG_LAST_RELOAD_SUCCESS_TIMESTAMP_SECONDS,
         "Time of the last successful configuration load, as a Unix timestamp in seconds.",
+    ),
+    counter(
+        LOG_LINES_DROPPED_TOTAL,
+        "Log lines that were not written, by reason: rate_limit for repeated lines, or output and audit_output if the log collector did not take them.",
     ),
     gauge(
         DRAINING,

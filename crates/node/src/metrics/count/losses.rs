@@ -23,9 +23,6 @@ pub(crate) use crate::trace::Direction;
 const CLIENTS_MAX: usize = 4_096;
 /// The minimum interval between two log lines about one client.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum number of lines per [`LOG_INTERVAL`] for all clients, so that an ACL error that
-/// affects a whole fleet does not flood the log.
-const LINES_MAX: u32 = 100;
 /// The number of characters of a topic that are stored.
 const TOPIC_CHARS_MAX: usize = 128;
 /// A client raises an alert for this long after its last loss.
@@ -102,24 +99,14 @@ struct Entry {
 #[derive(Debug, Default)]
 struct Table {
     clients: BTreeMap<String, Entry>,
-    /// The start of the current [`LOG_INTERVAL`], and the number of lines since then.
-    lines: Option<(Instant, u32)>,
-}
-
-/// The log line that is due after a loss.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Line {
-    /// A line about the client, with the number of messages lost since the previous one.
-    Of(u64),
-    /// A line stating that too many clients are affected to log each one.
-    TooMany,
 }
 
 static TABLE: LazyLock<Mutex<Table>> = LazyLock::new(Mutex::default);
 
 impl Table {
-    /// Counts a loss. If `should_log` is set, returns the log line that is due, if any.
-    fn record(&mut self, loss: &Loss<'_>, should_log: bool, now: Instant) -> Option<Line> {
+    /// Counts a loss. If `should_log` is set, and a log line is due, returns the number of
+    /// messages lost since the previous line.
+    fn record(&mut self, loss: &Loss<'_>, should_log: bool, now: Instant) -> Option<u64> {
         if !self.clients.contains_key(loss.client_id) {
             self.evict_if_full();
             let entry = Entry {
@@ -161,17 +148,7 @@ impl Table {
             return None;
         }
         entry.logged_at = Some(now);
-        let messages = std::mem::take(&mut entry.unlogged);
-        let (started, lines) = self
-            .lines
-            .filter(|(started, _)| !is_due(*started))
-            .unwrap_or((now, 0));
-        self.lines = Some((started, lines.saturating_add(1)));
-        match lines {
-            0..LINES_MAX => Some(Line::Of(messages)),
-            LINES_MAX => Some(Line::TooMany),
-            _ => None,
-        }
+        Some(std::mem::take(&mut entry.unlogged))
     }
 
     fn evict_if_full(&mut self) {
@@ -216,7 +193,7 @@ pub(crate) fn record(loss: &Loss<'_>, should_log: bool) {
             loss.reason.row().label,
         );
     }
-    let line = {
+    let unlogged = {
         let mut table = TABLE.lock();
         table.record(loss, should_log, Instant::now())
     };
@@ -228,8 +205,8 @@ pub(crate) fn record(loss: &Loss<'_>, should_log: bool) {
         direction,
     } = *loss;
     let reason = reason.row().label;
-    match (line, direction) {
-        (Some(Line::Of(messages)), Direction::ToClient) => {
+    match (unlogged, direction) {
+        (Some(messages), Direction::ToClient) => {
             tracing::warn!(
                 client_id,
                 user,
@@ -239,7 +216,7 @@ pub(crate) fn record(loss: &Loss<'_>, should_log: bool) {
                 "dropped messages to a client"
             );
         }
-        (Some(Line::Of(messages)), Direction::FromClient) => {
+        (Some(messages), Direction::FromClient) => {
             tracing::warn!(
                 client_id,
                 user,
@@ -249,10 +226,6 @@ pub(crate) fn record(loss: &Loss<'_>, should_log: bool) {
                 "refused messages from a client"
             );
         }
-        (Some(Line::TooMany), _) => tracing::warn!(
-            clients = LINES_MAX,
-            "too many clients are losing messages; suppressing further lines for up to a minute"
-        ),
         (None, _) => {}
     }
 }
@@ -316,38 +289,29 @@ mod tests {
     fn a_client_is_logged_once_per_minute() {
         let mut table = Table::default();
         let start = Instant::now();
-        assert_eq!(
-            table.record(&loss("a", "t"), true, start),
-            Some(Line::Of(1))
-        );
+        assert_eq!(table.record(&loss("a", "t"), true, start), Some(1));
         assert_eq!(table.record(&loss("a", "t"), true, start), None);
         // Another node logs this client.
         assert_eq!(table.record(&loss("b", "t"), false, start), None);
         assert_eq!(table.worst(start).len(), 1);
         let later = start + LOG_INTERVAL;
-        assert_eq!(
-            table.record(&loss("a", "t"), true, later),
-            Some(Line::Of(2))
-        );
+        assert_eq!(table.record(&loss("a", "t"), true, later), Some(2));
         assert_eq!(table.clients["a"].losses.dropped, 3);
         assert!(table.worst(later + RECENT).is_empty());
     }
 
     #[test]
-    fn neither_memory_nor_log_grows_with_the_number_of_clients() {
+    fn memory_does_not_grow_with_the_number_of_clients() {
         let mut table = Table::default();
         let start = Instant::now();
         for _ in 0..3 {
             table.record(&loss("worst", "t"), true, start);
         }
         let long = "é".repeat(70_000);
-        let mut lines = Vec::new();
         for client in 0..3 * CLIENTS_MAX {
-            lines.extend(table.record(&loss(&client.to_string(), &long), true, start));
+            table.record(&loss(&client.to_string(), &long), true, start);
             assert!(table.clients.len() <= CLIENTS_MAX);
         }
-        assert_eq!(lines.len(), usize::try_from(LINES_MAX).unwrap());
-        assert_eq!(lines.last(), Some(&Line::TooMany));
         assert_eq!(table.worst(start)[0].0, "worst");
         let last = table.clients.values().next_back().unwrap();
         assert!(last.losses.last_topic.len() <= 4 * TOPIC_CHARS_MAX);
