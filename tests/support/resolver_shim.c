@@ -2,6 +2,7 @@
  *
  * 1. Names that end in ".test" are resolved from the file HOLDFAST_SHIM_HOSTS ("ADDRESS NAME" per line), which
  *    is read at each lookup. They never reach the system's resolver.
+ *    Each of these lookups takes HOLDFAST_SHIM_LOOKUP_MS milliseconds, if that is set.
  * 2. Outgoing IPv4 connections to loopback have the source address HOLDFAST_SHIM_SOURCE.
  */
 #define _GNU_SOURCE
@@ -9,6 +10,7 @@
 #include <dlfcn.h>
 #include <netdb.h>
 #include <netinet/in.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -26,10 +28,12 @@ static int is_test_name(const char *name) {
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **result) {
     lookup *real = (lookup *)dlsym(RTLD_NEXT, "getaddrinfo");
     const char *path = getenv("HOLDFAST_SHIM_HOSTS");
+    const char *delay_ms = getenv("HOLDFAST_SHIM_LOOKUP_MS");
     char address[64], host[256];
     int found = 0;
     FILE *hosts;
     if (!path || !is_test_name(name)) return real(name, service, hints, result);
+    if (delay_ms) poll(NULL, 0, atoi(delay_ms));
     if (!(hosts = fopen(path, "re"))) return EAI_AGAIN;
     while (!found && fscanf(hosts, "%63s %255s", address, host) == 2) found = strcmp(host, name) == 0;
     fclose(hosts);

@@ -10,6 +10,7 @@ pub(crate) mod forwarding;
 mod frames;
 mod origin;
 mod proxy;
+mod resolver;
 mod sniff;
 mod stream;
 mod tls;

@@ -8,6 +8,7 @@
 //! | `identify.rs` | The `Identify` RPC, and the decision whether a node may participate |
 //! | `identity.rs` | The metadata that identifies the caller and receiver of each call |
 //! | `local_history.rs` | The local history, and its comparison with the histories of peers |
+//! | `lookups.rs` | Host name lookups that outlast a connection attempt |
 //! | `per_peer.rs` | A lazily created client for each peer |
 //! | `security.rs` | Peer authentication with a shared secret or mutual TLS |
 
@@ -17,5 +18,6 @@ pub(crate) mod dialer;
 pub mod identify;
 pub(crate) mod identity;
 pub mod local_history;
+pub(crate) mod lookups;
 pub(crate) mod per_peer;
 pub mod security;

@@ -11,7 +11,9 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::transport::DefaultConnector;
 
+use super::resolver::SharedLookups;
 use super::{REISSUE_AS_VERSION_3, subject_if_outdated};
 use crate::base::pem::{self, PemError};
 use crate::error::StartError;
@@ -189,7 +191,8 @@ pub(crate) fn http_agent(
         .max_redirects(limits.redirects_max)
         .http_status_as_error(false)
         .proxy(None);
-    Ok(agent.build().into())
+    let connector = DefaultConnector::default();
+    Ok(Agent::with_parts(agent.build(), connector, SharedLookups))
 }
 
 /// Returns a hint to append to the message of `error` if it is a rejected server certificate, and

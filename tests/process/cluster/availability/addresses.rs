@@ -1,8 +1,9 @@
-//! Nodes that restart at another address.
+//! Nodes that restart at another address, and name servers that respond slowly.
 
+use testkit::cluster::READY_WITHIN;
 use testkit::monitor::Nodes;
 use testkit::monitor::availability::Topology;
-use testkit::{ClusterOptions, NodeId};
+use testkit::{Cluster, ClusterOptions, NodeId, wait_until};
 
 use super::{expect_majority, expect_recovery, expect_steady, options, start};
 use crate::harness::operator::{add, insist};
@@ -70,4 +71,27 @@ async fn a_node_moves_to_another_address_with_its_disk() {
     cluster.configure(2, |text| text.replace(&cluster.peer(MOVED), &old));
     cluster.restart(2);
     expect_recovery(&cluster, monitor, &[1, 2, 3]).await;
+}
+
+/// Each lookup takes as long as with a dead first name server.
+#[tokio::test]
+async fn a_cluster_forms_with_slow_name_lookups_and_its_log_names_them() {
+    let name = "a_cluster_forms_with_slow_name_lookups_and_its_log_names_them";
+    let options = ClusterOptions {
+        environment: &[("HOLDFAST_SHIM_LOOKUP_MS", "5000")],
+        ..named()
+    };
+    let mut cluster = Cluster::start(name, options).await;
+
+    // Without a cached address or a call from a peer, only the lookup can find the other nodes.
+    cluster.kill_all();
+    cluster.empty_disk(1);
+    let logged = std::fs::read(cluster.log_file(1)).unwrap().len();
+    cluster.restart(1);
+    wait_until("the log names the lookup", READY_WITHIN, async || {
+        let log = std::fs::read_to_string(cluster.log_file(1)).unwrap();
+        let mut lines = log.split_at(logged).1.lines();
+        lines.any(|line| line.contains("the name lookup of node-2.test timed out"))
+    })
+    .await;
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use futures::future::{BoxFuture, select_ok};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::codegen::Service;
@@ -17,9 +18,13 @@ use tonic::codegen::http::Uri;
 use tonic::codegen::http::uri::Authority;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::transport::lookups::look_up;
 use crate::transport::security::{PeerIo, PeerSecurity};
 
-/// Timeout for the name lookup, the TCP connection and the handshake together.
+/// How long one connection attempt waits for the name lookup. A slower lookup serves a later
+/// attempt. The timeout of `Identify` is longer, so that its error names the lookup.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for the TCP connection and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay between the connection attempts to the addresses of one name.
 const STAGGER: Duration = Duration::from_millis(100);
@@ -52,14 +57,21 @@ impl HostPort {
     pub(super) fn is_name(&self) -> bool {
         self.host.parse::<IpAddr>().is_err()
     }
+
+    /// Returns `at` if given, or else the addresses of the host. The list is never empty.
+    async fn resolve(&self, at: Option<SocketAddr>) -> io::Result<Vec<SocketAddr>> {
+        let listed = self.host.parse().map(|ip| SocketAddr::new(ip, self.port));
+        if let Some(at) = at.or_else(|| listed.ok()) {
+            return Ok(vec![at]);
+        }
+        let Self { host, port } = self.clone();
+        let found = spawn_blocking(move || look_up(&host, port, LOOKUP_TIMEOUT)).await?;
+        found.map_err(io::Error::other)
+    }
 }
 
-/// Connects to `at` if given, or else to the first address of the host that accepts.
-async fn connect(address: &HostPort, at: Option<SocketAddr>) -> io::Result<TcpStream> {
-    if let Some(at) = at {
-        return TcpStream::connect(at).await;
-    }
-    let resolved = lookup_host((address.host.as_str(), address.port)).await?;
+/// Connects to the first address that accepts. `addresses` must not be empty.
+async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let attempt = |(index, at): (u32, SocketAddr)| {
         Box::pin(async move {
             if index > 0 {
@@ -68,11 +80,7 @@ async fn connect(address: &HostPort, at: Option<SocketAddr>) -> io::Result<TcpSt
             TcpStream::connect(at).await
         })
     };
-    let attempts: Vec<_> = (0..).zip(resolved).map(attempt).collect();
-    if attempts.is_empty() {
-        return Err(io::Error::other("the host name resolves to no address"));
-    }
-    Ok(select_ok(attempts).await?.0)
+    Ok(select_ok((0..).zip(addresses).map(attempt)).await?.0)
 }
 
 /// Opens an authenticated connection, and returns it with the peer's address. A certificate must
@@ -82,8 +90,9 @@ pub(crate) async fn dial(
     address: &HostPort,
     at: Option<SocketAddr>,
 ) -> io::Result<(PeerIo, SocketAddr)> {
+    let addresses = address.resolve(at).await?;
     let dialed = async {
-        let socket = connect(address, at).await?;
+        let socket = connect(addresses).await?;
         socket.set_nodelay(true)?;
         let at = socket.peer_addr()?;
         Ok((security.connect(&address.host, socket).await?, at))
@@ -95,7 +104,10 @@ pub(super) async fn is_refused(address: &str, at: Option<SocketAddr>) -> bool {
     let Ok(address) = HostPort::parse(address) else {
         return false;
     };
-    let connected = connect(&address, at).await;
+    let Ok(addresses) = address.resolve(at).await else {
+        return false;
+    };
+    let connected = connect(addresses).await;
     connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
