@@ -5,6 +5,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use raft_store::StoreError;
+use rustix::io::Errno;
 
 use crate::base::data_dir::DataDirError;
 use crate::config::{ConfigError, Entry};
@@ -80,7 +81,8 @@ pub(crate) enum StartError {
     /// A credentials file is invalid.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// A socket cannot be bound. Change the address, or stop the process that uses it.
+    /// A socket cannot be bound. Change the address, stop the process that uses it, or wait until
+    /// the network is configured.
     #[error("{}{key} = \"{address}\": cannot listen on this address: {source}", prefix(.place))]
     Bind {
         /// Where the address was configured, if known.
@@ -211,6 +213,7 @@ impl StartError {
     /// if it has no quorum.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
+            Self::Bind { source, .. } if may_appear_later(source) => FAILED,
             Self::Config(_)
             | Self::Credentials(_)
             | Self::Bind { .. }
@@ -221,6 +224,15 @@ impl StartError {
             Self::DataDir(_) | Self::InvalidDataDir(_) | Self::Failed { .. } => FAILED,
         }
     }
+}
+
+/// Returns whether `bind` failed because the host does not have the address or its interface. After
+/// a boot, DHCP, a VPN or IPv6 duplicate address detection may still provide them.
+fn may_appear_later(error: &std::io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::ADDRNOTAVAIL | Errno::NODEV)
+    )
 }
 
 fn origin_of(key: &str, entries: &[Entry]) -> Option<String> {

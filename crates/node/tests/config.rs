@@ -289,6 +289,33 @@ fn a_port_in_use_is_refused_with_the_place_where_it_is_written() {
     refused(&arguments, 2, &[&place, "cannot listen on this address"]);
 }
 
+/// The systemd units restart a node after every failure except exit code 2.
+#[test]
+fn an_address_that_the_host_does_not_have_yet_is_a_temporary_failure() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = quiet_node(&path_of(directory.path(), "data"));
+    // No host has an address that is reserved for documentation (RFC 5737).
+    for key in ["listener.0.bind", "admin.bind", "cluster.listen"] {
+        let setting = format!("{key}=192.0.2.11:7400");
+        let secret = path_of(directory.path(), "secret");
+        std::fs::write(&secret, "s".repeat(40)).unwrap();
+        let tokens = path_of(directory.path(), "tokens");
+        std::fs::write(&tokens, format!("admin {}", "t".repeat(40))).unwrap();
+        let settings = [
+            "node.id=1",
+            "cluster.listen=127.0.0.1:0",
+            "cluster.advertise=127.0.0.1:1",
+            "cluster.peers=1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3",
+            &format!("cluster.secret_file={secret}"),
+            &format!("admin.token_file={tokens}"),
+            &setting,
+        ];
+        let settings: Vec<&str> = settings.iter().flat_map(|it| ["--set", it]).collect();
+        let parts = [key, "cannot listen on this address"];
+        refused(&run(&flags, &settings), 1, &parts);
+    }
+}
+
 #[test]
 fn a_node_tied_to_its_parent_stops_when_standard_input_ends() {
     let directory = tempfile::tempdir().unwrap();
