@@ -43,6 +43,7 @@ pub mod skip;
 mod stub;
 pub mod summary;
 pub mod wait;
+pub mod wall_clock;
 pub mod wire;
 
 pub use client::{Client, Delivery, Outgoing};

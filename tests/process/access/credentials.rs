@@ -8,12 +8,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use codec::{Message, MessageProperties, ProtocolVersion, Qos, ReasonCode, TopicName, Will};
 use ring::hmac;
 use serde_json::{Value, json};
+use testkit::wall_clock::WallClock;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, VERSIONS};
 
 use crate::harness::access::{
     Files, NOT_RELOADED, RELOADED, cluster, connected, counted, expect_ended, hash_password,
     refused, reload, transient,
 };
+use crate::harness::launcher::node_after;
 use crate::harness::scene::options;
 
 const ALICE: (&str, &str) = ("alice", "pencil");
@@ -290,6 +292,36 @@ async fn an_expired_token_ends_the_connection() {
         counted(&cluster, 1, "holdfast_connections_closed_total", &expired).await,
         2.0
     );
+}
+
+/// Neither client sends a packet or has a Keep Alive, so only the step can wake its connection.
+#[tokio::test]
+async fn a_token_expires_by_the_corrected_wall_clock() {
+    const DAY_S: u64 = 86_400;
+    let (files, clock) = (Files::new(), WallClock::new(-40 * DAY_S.cast_signed()));
+    files.write("secret", SECRET);
+    let key = files.key("key_file", "secret");
+    let options = ClusterOptions {
+        auth: format!("anonymous = false\njwt = {{ {} }}", key.trim_end()),
+        ..node_after(&files, &format!("export {}", clock.variables()))
+    };
+    let cluster = Cluster::start("a_token_expires_by_the_corrected_wall_clock", options).await;
+    let version = ProtocolVersion::V5;
+    let login = async |id: &str, exp: u64| {
+        let token = token(&json!({"sub": "alice", "exp": exp}), SECRET);
+        let options = transient(id, version, ("alice", &token)).keep_alive_s(0);
+        connected(&cluster, 1, &options).await
+    };
+    let soon = now_s() + 5;
+    let mut expired = login("expired", now_s() - DAY_S).await;
+    let mut expiring = login("expiring", soon).await;
+    let mut valid = login("valid", now_s() + DAY_S).await;
+
+    clock.set(0);
+    expect_ended(&mut expired, version, ReasonCode::MaximumConnectTime).await;
+    expect_ended(&mut expiring, version, ReasonCode::MaximumConnectTime).await;
+    assert!(now_s() >= soon, "not before its time");
+    assert!(valid.ping_barrier().await.is_empty());
 }
 
 fn will(topic: &str) -> Will {

@@ -1,9 +1,9 @@
 //! The authenticated identity of a client, and whether it remains valid after a reload.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use codec::Utf8;
-use tokio::time::Instant;
 
 use crate::access::acl::{Rights, Subject};
 use crate::access::credentials::Fingerprint;
@@ -39,7 +39,7 @@ pub(crate) enum Evidence {
     /// A password that `auth.http` accepted.
     Service {
         /// When the service requires the connection to be closed.
-        expires_at: Option<Instant>,
+        expires_at: Option<SystemTime>,
     },
     /// SCRAM, with the credentials that have this fingerprint.
     Scram(Fingerprint),
@@ -48,7 +48,7 @@ pub(crate) enum Evidence {
         /// The key that signed the token.
         key: Fingerprint,
         /// When the token expires.
-        expires_at: Instant,
+        expires_at: SystemTime,
     },
 }
 
@@ -101,7 +101,7 @@ impl Principal {
     }
 
     /// Returns when the credentials expire, or `None` if they do not.
-    pub(crate) fn expires_at(&self) -> Option<Instant> {
+    pub(crate) fn expires_at(&self) -> Option<SystemTime> {
         match self.evidence {
             Evidence::Token { expires_at, .. } => Some(expires_at),
             Evidence::Service { expires_at } => expires_at,

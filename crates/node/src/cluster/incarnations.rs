@@ -8,6 +8,7 @@ use raft_store::{Command, Incarnation, NodeId, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use crate::base::clock;
 use crate::cluster::broker::{Broker, incarnation_of};
 use crate::cluster::former_wills;
 use crate::cluster::health::Check;
@@ -62,6 +63,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             () = broker.histories.excluded() => local.ended.cancel(),
             () = serve => {}
             () = announce_changes(&broker, &local) => {}
+            // Each connection then checks the expiry of its credentials again.
+            () = clock::watch_forward_steps(|| local.registry.announce()) => {}
         }
         local.registry.announce();
         broker.lease.reset();

@@ -1,7 +1,7 @@
 //! Runs a connection: after each pass, it waits on its socket, its mailbox and one timer.
 //!
-//! Changes of the lease, the drain and the policy arrive through the mailbox. Only a connection that
-//! waits for a full queue or a former will also waits on something that others share.
+//! Changes of the lease, the drain, the policy and the wall clock arrive through the mailbox. Only a
+//! connection that waits for a full queue or a former will also waits on something that others share.
 
 use std::time::Duration;
 
@@ -26,15 +26,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Connection {
     pub(super) async fn run(&mut self) -> End {
-        let mut check_at = self.deadline();
+        let mut check_at = self.keep_alive_deadline();
         let timer = sleep_until(check_at);
         tokio::pin!(timer);
         let (mut gauge, mut has_fired) = (BlockedGauge::default(), false);
         loop {
-            let worked = with_deferred_wakeups(|| self.work());
-            self.tally.flush(&mut self.wire.packets_sent);
-            let held = match worked {
-                Ok(held) => held,
+            let (held, expires_at) = match self.pass() {
+                Ok(passed) => passed,
                 Err(end) => return end,
             };
             if let Some(end) = self.end_of_drain().or_else(|| self.end_of_input()) {
@@ -60,9 +58,8 @@ impl Connection {
             self.report_progress(reading.blocked);
             let read_bytes_max = self.read_bytes_max().min(self.read_bytes_wanted(is_paused));
             // A timer that fires too early costs less than resetting it in every pass.
-            let due = self
-                .next_wakeup(&reading, held)
-                .map_or(check_at, |at| at.min(check_at));
+            let wakeups = [self.next_wakeup(&reading, held), expires_at];
+            let due = wakeups.into_iter().flatten().fold(check_at, Instant::min);
             if std::mem::take(&mut has_fired) || due < timer.deadline() {
                 timer.as_mut().reset(due);
             }
@@ -86,15 +83,24 @@ impl Connection {
                         // The client may have sent packets that this node is not reading.
                         self.wire.last_packet = Instant::now();
                     }
-                    if let Err(end) = self.check_deadlines() {
+                    if let Err(end) = self.check_keep_alive() {
                         return end;
                     }
-                    check_at = self.deadline();
+                    check_at = self.keep_alive_deadline();
                 }
                 Some(()) = relief(reading.blocked, (broker, local), client, gate) => {}
                 () = yield_now(), if can_continue => {}
             }
         }
+    }
+
+    /// Does the pending work, unless the credentials have expired. Returns whether the node holds
+    /// its lease, and when the credentials expire.
+    fn pass(&mut self) -> Result<(bool, Option<Instant>), End> {
+        let expires_at = self.credentials_deadline()?;
+        let worked = with_deferred_wakeups(|| self.work());
+        self.tally.flush(&mut self.wire.packets_sent);
+        Ok((worked?, expires_at))
     }
 
     /// Returns when the next pass is due even if nothing happens.

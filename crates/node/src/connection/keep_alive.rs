@@ -1,6 +1,6 @@
 //! Connection deadlines: the keep alive timeout and the expiry of credentials.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
@@ -9,35 +9,34 @@ use crate::connection::end::End;
 use crate::metrics::causes::CloseCause;
 
 /// A duration long enough to mean "no deadline".
-pub(super) const NO_DEADLINE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+const NO_DEADLINE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// Minimum transfer rate of a packet that takes longer than 1.5 times the Keep Alive; about half
 /// the rate of a satellite phone. A slower client is disconnected as if it were idle.
 const PACKET_BYTES_PER_S_MIN: u64 = 128;
 
 impl Connection {
-    /// Returns the earlier of the keep alive deadline and the expiry of the credentials.
-    pub(super) fn deadline(&self) -> Instant {
-        let expires_at = self.client.principal.expires_at();
-        let keep_alive = self.keep_alive_deadline();
-        expires_at.map_or(keep_alive, |at| at.min(keep_alive))
-    }
-
-    /// Checks whether the keep alive has timed out or the token has expired.
+    /// Returns when the credentials expire, if they do. The result follows from the wall clock and
+    /// the current principal, so a caller must not keep it beyond one wait.
     ///
     /// # Errors
-    /// A deadline has passed.
-    pub(super) fn check_deadlines(&self) -> Result<(), End> {
-        let now = Instant::now();
-        if self
-            .client
-            .principal
-            .expires_at()
-            .is_some_and(|at| at <= now)
-        {
-            return Err(End::closed(CloseCause::TokenExpired));
+    /// The credentials have expired.
+    pub(super) fn credentials_deadline(&self) -> Result<Option<Instant>, End> {
+        let Some(expires_at) = self.client.principal.expires_at() else {
+            return Ok(None);
+        };
+        match expires_at.duration_since(SystemTime::now()) {
+            Ok(left) => Ok(Some(Instant::now() + left.min(NO_DEADLINE))),
+            Err(_past) => Err(End::closed(CloseCause::TokenExpired)),
         }
-        if self.keep_alive_deadline() <= now {
+    }
+
+    /// Checks whether the keep alive has timed out.
+    ///
+    /// # Errors
+    /// The deadline has passed.
+    pub(super) fn check_keep_alive(&self) -> Result<(), End> {
+        if self.keep_alive_deadline() <= Instant::now() {
             return Err(End::closed(CloseCause::KeepAlive));
         }
         Ok(())
@@ -46,7 +45,7 @@ impl Connection {
     /// Returns 1.5 times the Keep Alive after the last packet [MQTT-3.1.2-22]. The deadline is
     /// extended while a large packet arrives fast enough, because the client cannot send PINGREQ in
     /// the middle of it.
-    fn keep_alive_deadline(&self) -> Instant {
+    pub(super) fn keep_alive_deadline(&self) -> Instant {
         let keep_alive_s = u64::from(self.client.keep_alive_s);
         if keep_alive_s == 0 {
             return Instant::now() + NO_DEADLINE;

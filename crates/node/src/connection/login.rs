@@ -13,7 +13,6 @@ mod password;
 mod token;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use codec::{Connect, Utf8};
 use tokio::time::Instant;
@@ -28,7 +27,6 @@ use crate::access::throttle::Device;
 use crate::base::warning_limit::WarningLimit;
 use crate::cluster::broker::Broker;
 use crate::connection::enhanced_auth::{self, Failure, Proof};
-use crate::connection::keep_alive::NO_DEADLINE;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, LoginResult};
@@ -248,10 +246,7 @@ impl Login<'_> {
             Failure::refused(rejected.reason.cause())
         })?;
         record_attempt(broker, origin, user, true);
-        let expires_at = admission.expires_at.map(|at| {
-            let left = at.duration_since(SystemTime::now()).unwrap_or_default();
-            until(left)
-        });
+        let expires_at = admission.expires_at;
         let principal = Principal {
             user: connect.username.as_ref().map(Utf8::detached),
             groups: Vec::new(),
@@ -272,13 +267,6 @@ fn warn_if_forwarded(policy: &AccessPolicy, origin: &Origin) {
             "admitted an anonymous client through a proxy; configure a login method, or set auth.anonymous to true or false"
         );
     }
-}
-
-/// Returns the instant `left` from now, capped at [`NO_DEADLINE`].
-fn until(left: Duration) -> Instant {
-    let far = Instant::now() + NO_DEADLINE;
-    let at = Instant::now().checked_add(left);
-    at.map_or(far, |at| at.min(far))
 }
 
 /// Uses the identity of the certificate that TLS has verified. The username and password in

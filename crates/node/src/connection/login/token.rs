@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use super::{Login, check_throttle, claimed, record_attempt, until};
+use super::{Login, check_throttle, claimed, record_attempt};
 use crate::access::jwt::{TokenError, Verified};
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::{Evidence, Principal};
@@ -58,14 +58,13 @@ impl Login<'_> {
             })
         })?;
         record_attempt(broker, origin, Some(verified.user.as_str()), true);
-        let left = verified.expires_at.duration_since(SystemTime::now());
         let principal = Principal {
             user: Some(verified.user),
             groups: verified.groups,
             rules: Arc::default(),
             evidence: Evidence::Token {
                 key: verified.key,
-                expires_at: until(left.unwrap_or_default()),
+                expires_at: verified.expires_at,
             },
         };
         Ok((principal, None))
