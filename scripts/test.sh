@@ -59,7 +59,7 @@ not_check=(--exclude raft-store/delivery --exclude raft-store/determinism --excl
 
 # The releases whose binaries are tested; tests/process/upgrade/rolling_upgrade.rs names the same.
 previous_release="$HOLDFAST_PREVIOUS_RELEASE"
-older_releases=(031b394 f5c8e6f 5d46e09)
+older_releases=(a8921d5 031b394 f5c8e6f 5d46e09)
 
 build_broker() {
     scripts/cargo.sh build --release --locked --bin holdfast

@@ -267,7 +267,7 @@ fn the_values_of_earlier_charts_render_like_the_defaults() {
         listeners[0].name=ws,listeners[0].kind=ws,listeners[0].port=8083";
     let overrides = "upgradeCheck.enabled=false,podSecurityContext.runAsUser=null,\
         podSecurityContext.runAsNonRoot=false,podSecurityContext.fsGroup=7";
-    for release in ["5d46e09", "f5c8e6f", "031b394", "a8921d5"] {
+    for release in ["5d46e09", "f5c8e6f", "031b394", "a8921d5", "5d06295"] {
         let values = read(&format!("tests/deploy/released_values/{release}.yaml"));
         std::fs::write(chart.join("values.yaml"), values).unwrap();
         for set in ["replicaCount=3", everything, overrides] {

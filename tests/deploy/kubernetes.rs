@@ -260,6 +260,7 @@ async fn the_chart_of_031b394_is_upgraded_with_its_values() {
 }
 
 #[tokio::test]
+#[ignore = "make test-full"]
 async fn the_chart_of_a8921d5_is_upgraded_with_its_values() {
     upgrade_from(
         "the_chart_of_a8921d5_is_upgraded_with_its_values",
@@ -268,18 +269,34 @@ async fn the_chart_of_a8921d5_is_upgraded_with_its_values() {
     .await;
 }
 
+#[tokio::test]
+async fn the_chart_of_5d06295_is_upgraded_with_its_values() {
+    upgrade_from(
+        "the_chart_of_5d06295_is_upgraded_with_its_values",
+        "5d06295",
+    )
+    .await;
+}
+
+/// Returns the image that the chart of a release installs; `None` if the checkout lacks the release.
+fn default_image(repository: &str, release: &str) -> Option<String> {
+    let file = format!("{release}:deploy/helm/holdfast/Chart.yaml");
+    let output = run("git".as_ref(), ["-C", repository, "show", &file]);
+    if !output.status.success() {
+        return None;
+    }
+    let chart = String::from_utf8(output.stdout).unwrap();
+    let version = chart.lines().find_map(|it| it.strip_prefix("appVersion: "));
+    let tag = version.expect("the chart has a version").trim_matches('"');
+    Some(format!("registry.example.com/holdfast:{tag}"))
+}
+
 /// Starts from the release's own binary if `scripts/setup/previous_release.sh` has built it.
 async fn upgrade_from(name: &str, release: &str) {
     let repository = checkout("").display().to_string();
-    if !run(
-        "git".as_ref(),
-        ["-C", &repository, "cat-file", "-e", release],
-    )
-    .status
-    .success()
-    {
+    let Some(old_image) = default_image(&repository, release) else {
         return skip(name, &format!("the checkout lacks the commit {release}"));
-    }
+    };
     let find_cache = format!(". '{repository}/scripts/env.sh'; printf %s \"$HOLDFAST_CACHE\"");
     let cache = succeeded("env.sh", &run("bash".as_ref(), ["-c", &find_cache]));
     let previous = PathBuf::from(format!("{cache}/previous/{release}/holdfast"));
@@ -290,7 +307,7 @@ async fn upgrade_from(name: &str, release: &str) {
     };
     println!("the old chart runs {}", previous.display());
     let images = [
-        ("registry.example.com/holdfast:0.1.0", previous),
+        (old_image.as_str(), previous),
         ("registry.example.com/holdfast:next", binary()),
     ];
     let Some(kubernetes) = Kubernetes::enter_with(name, Tenancy::Shared, &images).await else {

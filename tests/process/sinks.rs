@@ -2,7 +2,7 @@
 
 mod postgres;
 mod postgres_faults;
-mod webhook;
+pub(crate) mod webhook;
 
 use std::time::Duration;
 

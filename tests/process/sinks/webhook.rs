@@ -47,7 +47,7 @@ struct Log {
     script: VecDeque<u16>,
 }
 
-struct Webhook {
+pub(crate) struct Webhook {
     port: Port,
     log: Arc<Mutex<Log>>,
 }
@@ -77,7 +77,7 @@ async fn respond(
 }
 
 impl Webhook {
-    async fn start(script: &[u16]) -> Self {
+    pub(crate) async fn start(script: &[u16]) -> Self {
         let (port, log) = (Port::reserve(), Arc::new(Mutex::new(Log::default())));
         log.lock().unwrap().script.extend(script);
         let router = axum::Router::new()
@@ -88,7 +88,7 @@ impl Webhook {
         Self { port, log }
     }
 
-    fn sink(&self, keys: &str) -> String {
+    pub(crate) fn sink(&self, keys: &str) -> String {
         format!(
             "[[sink]]\nname = \"hook\"\nurl = \"http://{}/in?token=swordfish\"\ntopics = [\"sensors/#\"]\n{keys}",
             self.port.address()
@@ -99,9 +99,13 @@ impl Webhook {
         self.log.lock().unwrap().requests.clone()
     }
 
-    fn accepted(&self) -> Vec<String> {
+    pub(crate) fn accepted_events(&self) -> Vec<Value> {
         let accepted = self.requests().into_iter().filter(|it| it.status == 200);
-        let events = accepted.flat_map(|it| it.events());
+        accepted.flat_map(|it| it.events()).collect()
+    }
+
+    fn accepted(&self) -> Vec<String> {
+        let events = self.accepted_events().into_iter();
         events
             .map(|it| it["data"].as_str().unwrap().to_owned())
             .collect()

@@ -5,8 +5,10 @@
 
 mod bans;
 mod groups;
+mod loans;
 mod managed;
 mod paged;
+mod sink;
 mod story;
 mod widened;
 
@@ -21,6 +23,7 @@ use self::managed::Remote;
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::access::{Files, connected, transient};
 use crate::harness::scene::{End, payloads, publish_all, publisher, sharded};
+use crate::sinks::webhook::Webhook;
 
 const IN_TIME: Duration = Duration::from_secs(60);
 /// Messages queued for the session `sleeper` in each backup.
@@ -41,6 +44,8 @@ enum Contents {
     Paged,
     /// Also [`groups`], [`bans`] and a [`widened`] window.
     Groups,
+    /// Also [`loans`], a dead letter, and the backlog of a [`sink`].
+    Loans,
 }
 
 /// What a cluster was started from. A restore resets packet IDs.
@@ -51,13 +56,14 @@ enum Source {
 }
 
 /// The releases that have fixtures, by commit, oldest first.
-const RELEASES: [(&str, Contents); 6] = [
+const RELEASES: [(&str, Contents); 7] = [
     ("5d46e09", Contents::Story),
     ("3ff60db", Contents::Backup),
     ("1915a1b", Contents::User),
     ("f5c8e6f", Contents::Managed),
     ("031b394", Contents::Paged),
     ("a8921d5", Contents::Groups),
+    ("5d06295", Contents::Loans),
 ];
 
 fn fixtures() -> PathBuf {
@@ -69,12 +75,12 @@ fn output_directory() -> Option<PathBuf> {
     std::env::var_os("HOLDFAST_TEST_WRITE_FIXTURES").map(PathBuf::from)
 }
 
-/// A cluster with the password file that the story needs, followed by the configuration `bridge`.
-fn story_options(files: &Files, nodes: u16, bridge: &str) -> ClusterOptions {
+/// A cluster with the password file that the story needs, followed by further `sections`.
+fn story_options(files: &Files, nodes: u16, sections: &str) -> ClusterOptions {
     files.passwords(&[story::OWNER, story::STRANGER, bans::USER]);
     ClusterOptions {
         nodes,
-        auth: files.key("password_file", "passwd") + "anonymous = true\n" + bridge,
+        auth: files.key("password_file", "passwd") + "anonymous = true\n" + sections,
         ..sharded()
     }
 }
@@ -85,19 +91,25 @@ async fn session(cluster: &Cluster, client_id: &str) -> Value {
     shown["client"]["session"].clone()
 }
 
-/// Starts a cluster and fills it with the state of a new fixture that lasts without a client.
-async fn populated(name: &'static str, nodes: u16, files: &Files, remote: &mut Cluster) -> Cluster {
-    let options = story_options(files, nodes, &managed::bridge_to(remote.mqtt(1)));
+/// Starts a cluster and fills it with the state of a new fixture that lasts without a client. Also
+/// returns the remote broker and the webhook, whose ports the cluster keeps dialing.
+async fn populated(name: &'static str, nodes: u16, files: &Files) -> (Cluster, Cluster, Webhook) {
+    let mut remote = managed::remote_broker(name).await;
+    let webhook = sink::failing_webhook().await;
+    let sections = managed::bridge_to(remote.mqtt(1)) + &webhook.sink("");
+    let options = story_options(files, nodes, &sections);
     let cluster = Cluster::start(name, paged::with_slow_steps(options)).await;
     story::begin(&cluster).await;
-    managed::create(&cluster, remote).await;
+    managed::create(&cluster, &mut remote).await;
     bans::create(&cluster).await;
+    loans::create(&cluster).await;
+    sink::create(&cluster).await;
     if nodes > 1 {
         // Creates a member table.
         ask(cluster.admin(1), &["members", "add", "9@127.0.0.1:1"]).await;
         ask(cluster.admin(1), &["members", "remove", "9"]).await;
     }
-    cluster
+    (cluster, remote, webhook)
 }
 
 /// Adds the state that lasts only while the returned clients are connected, and then the [`paged`]
@@ -106,7 +118,7 @@ async fn set_in_motion(cluster: &Cluster) -> [Client; 2] {
     let widened = widened::create(cluster).await;
     let mut holder = groups::create(cluster).await;
     paged::create(cluster).await;
-    groups::assert_in_outbox(cluster, &mut holder).await;
+    groups::assert_in_transit(cluster, &mut holder).await;
     [widened, holder]
 }
 
@@ -122,8 +134,8 @@ fn simulate_reboot(cluster: &Cluster) {
 }
 
 async fn write_directories(name: &'static str, nodes: u16, end: End, archive: &Path) {
-    let (files, mut remote) = (Files::new(), managed::remote_broker(name).await);
-    let mut cluster = populated(name, nodes, &files, &mut remote).await;
+    let files = Files::new();
+    let (mut cluster, _remote, _webhook) = populated(name, nodes, &files).await;
     let _clients = set_in_motion(&cluster).await;
     match end {
         End::Killed => cluster.kill_all(),
@@ -140,14 +152,39 @@ async fn write_directories(name: &'static str, nodes: u16, end: End, archive: &P
     paged::wait_for_fan_out(&cluster).await;
 }
 
-/// The remote broker of the bridge and the bridge's configuration, if the fixture has a bridge.
-async fn remote_for(name: &'static str, contents: Contents) -> (Option<Remote>, String) {
-    if contents < Contents::Managed {
-        return (None, String::new());
+/// The other ends of the bridge and of the sink, as far as a fixture has those.
+#[derive(Default)]
+struct Destinations {
+    remote: Option<Remote>,
+    webhook: Option<Webhook>,
+    /// The configuration of the bridge and of the sink.
+    sections: String,
+}
+
+impl Destinations {
+    async fn start(name: &'static str, contents: Contents) -> Self {
+        let mut destinations = Self::default();
+        if contents >= Contents::Managed {
+            let remote = Remote::start(name).await;
+            destinations.sections += &managed::bridge_to(remote.address());
+            destinations.remote = Some(remote);
+        }
+        if contents >= Contents::Loans {
+            let webhook = Webhook::start(&[]).await;
+            destinations.sections += &webhook.sink("");
+            destinations.webhook = Some(webhook);
+        }
+        destinations
     }
-    let remote = Remote::start(name).await;
-    let bridge = managed::bridge_to(remote.address());
-    (Some(remote), bridge)
+
+    async fn verify(&self, cluster: &Cluster) {
+        if let Some(remote) = &self.remote {
+            managed::verify(cluster, remote).await;
+        }
+        if let Some(webhook) = &self.webhook {
+            sink::verify(cluster, webhook).await;
+        }
+    }
 }
 
 /// Verifies the state that the fixtures after [`Contents::Managed`] add.
@@ -160,6 +197,9 @@ async fn verify_later_state(cluster: &Cluster, contents: Contents, source: Sourc
         bans::verify(cluster).await;
         widened::verify(cluster, source).await;
     }
+    if contents >= Contents::Loans {
+        loans::verify(cluster, source).await;
+    }
 }
 
 /// Opens the data directories of each release, or writes new ones.
@@ -170,10 +210,10 @@ async fn open_directories(name: &'static str, nodes: u16, end: End) {
     }
     for (release, contents) in RELEASES {
         let files = Files::new();
-        let (remote, bridge) = remote_for(name, contents).await;
+        let destinations = Destinations::start(name, contents).await;
         let options = ClusterOptions {
             directories: Some(fixtures().join(release).join(&archive)),
-            ..story_options(&files, nodes, &bridge)
+            ..story_options(&files, nodes, &destinations.sections)
         };
         let cluster = Cluster::start(name, options).await;
         cluster.history().note(format!("fixtures of {release}"));
@@ -182,9 +222,7 @@ async fn open_directories(name: &'static str, nodes: u16, end: End) {
             let login = transient("kept", ProtocolVersion::V5, managed::UNPRIVILEGED);
             connected(&cluster, 1, &login).await;
         }
-        if let Some(remote) = &remote {
-            managed::verify(&cluster, remote).await;
-        }
+        destinations.verify(&cluster).await;
         // Messages in transit must arrive at their own cluster version, and across a raise.
         if contents >= Contents::Groups && matches!(end, End::Killed) {
             ask(cluster.admin(1), &["upgrade", "finalize"]).await;
@@ -233,8 +271,8 @@ fn sleeper() -> ConnectOptions {
 }
 
 async fn write_backup(name: &'static str, file: &Path) {
-    let (files, mut remote) = (Files::new(), managed::remote_broker(name).await);
-    let cluster = populated(name, 3, &files, &mut remote).await;
+    let files = Files::new();
+    let (cluster, _remote, _webhook) = populated(name, 3, &files).await;
     let mut client = Client::connect_any(&[cluster.mqtt(1)], &sleeper(), cluster.history()).await;
     client.subscribe("kept", Qos::ExactlyOnce).await;
     client.disconnect().await;
@@ -266,12 +304,13 @@ async fn the_backup_of_an_earlier_release_is_restored_whole() {
             Contents::Story => continue,
             Contents::Backup | Contents::User => 1,
             // Nodes 2 and 3 receive the users and rules in a snapshot.
-            Contents::Managed | Contents::Paged | Contents::Groups => 3,
+            Contents::Managed | Contents::Paged | Contents::Groups | Contents::Loans => 3,
         };
         let files = Files::new();
-        let (remote, bridge) = remote_for(name, contents).await;
+        let destinations = Destinations::start(name, contents).await;
         let file = fixtures().join(release).join("backup.tar.zst");
-        let cluster = Cluster::restored(name, story_options(&files, nodes, &bridge), &file).await;
+        let options = story_options(&files, nodes, &destinations.sections);
+        let cluster = Cluster::restored(name, options, &file).await;
         cluster.history().note(format!("backup of {release}"));
         let receiver =
             Receiver::start(sleeper(), cluster.mqtt_from(1), &[], cluster.history()).await;
@@ -279,10 +318,10 @@ async fn the_backup_of_an_earlier_release_is_restored_whole() {
             .wait_for(&format!("m/{}", SAVED - 1), IN_TIME)
             .await;
         assert_eq!(oracle::exactly_once(&receiver.sequence("m"), SAVED), Ok(()));
-        if let Some(remote) = &remote {
+        if contents >= Contents::Managed {
             story::go_on_restored(&cluster).await;
-            managed::verify(&cluster, remote).await;
         }
+        destinations.verify(&cluster).await;
         verify_later_state(&cluster, contents, Source::Backup).await;
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, NodeId, wait_until};
 
-use super::rolling_upgrade::{PREVIOUS, Release, VERSION_6};
+use super::rolling_upgrade::{PREVIOUS, Release, VERSION_6, VERSION_7};
 use crate::cli::commands::{Ran, ask, ask_json, run};
 use crate::harness::scene::sharded;
 
@@ -127,7 +127,7 @@ async fn a_new_cluster_starts_at_the_newest_version_with_an_id_of_its_own() {
 #[tokio::test]
 async fn a_recent_release_keeps_its_cluster_version_until_the_upgrade_is_finalized() {
     let name = "a_recent_release_keeps_its_cluster_version_until_the_upgrade_is_finalized";
-    for release in [VERSION_6, PREVIOUS] {
+    for release in [VERSION_6, VERSION_7, PREVIOUS] {
         let cluster = upgraded_from(name, release.commit).await;
         let newest = finalize_from(&cluster, release).await;
         assert!(newest >= PREVIOUS.version, "{newest}");
@@ -180,6 +180,13 @@ async fn roll_back_after_finalizing(name: &'static str, release: Release) {
 async fn the_previous_release_opens_a_finalized_data_directory_only_at_its_version() {
     let name = "the_previous_release_opens_a_finalized_data_directory_only_at_its_version";
     roll_back_after_finalizing(name, PREVIOUS).await;
+}
+
+#[tokio::test]
+#[ignore = "make test-upgrade RELEASES=all"]
+async fn a_release_of_version_7_rejects_a_finalized_data_directory() {
+    let name = "a_release_of_version_7_rejects_a_finalized_data_directory";
+    roll_back_after_finalizing(name, VERSION_7).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! A rolling upgrade under load moves the backlogs of shared subscriptions into their queues.
+//! A rolling upgrade under load keeps every message of the shared subscriptions. From cluster version
+//! 7, it also moves their backlogs into their queues.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use testkit::{
     Cluster, ClusterOptions, ConnectOptions, Receiver, Sender, SenderOptions, wait_until,
 };
 
-use super::rolling_upgrade::PREVIOUS;
+use super::rolling_upgrade::{PREVIOUS, Release, VERSION_7};
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 use crate::mqtt::shared::{good_member, member, session};
@@ -52,8 +53,8 @@ async fn create_backlogs(cluster: &Cluster) -> Vec<String> {
     backlog
 }
 
-async fn upgrade(name: &'static str, shards: u16) {
-    let Some(binary) = PREVIOUS.binary(name) else {
+async fn upgrade(name: &'static str, release: Release, shards: u16) {
+    let Some(binary) = release.binary(name) else {
         return;
     };
     let old = ClusterOptions {
@@ -117,12 +118,26 @@ async fn upgrade(name: &'static str, shards: u16) {
 #[ignore = "make test-upgrade"]
 async fn groups_keep_every_message_through_an_upgrade_with_one_shard() {
     let name = "groups_keep_every_message_through_an_upgrade_with_one_shard";
-    upgrade(name, 1).await;
+    upgrade(name, PREVIOUS, 1).await;
 }
 
 #[tokio::test]
 #[ignore = "make test-upgrade"]
 async fn groups_keep_every_message_through_an_upgrade_with_four_shards() {
     let name = "groups_keep_every_message_through_an_upgrade_with_four_shards";
-    upgrade(name, 4).await;
+    upgrade(name, PREVIOUS, 4).await;
+}
+
+#[tokio::test]
+#[ignore = "make test-upgrade RELEASES=all"]
+async fn groups_of_version_7_move_into_their_queues_with_one_shard() {
+    let name = "groups_of_version_7_move_into_their_queues_with_one_shard";
+    upgrade(name, VERSION_7, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "make test-upgrade RELEASES=all"]
+async fn groups_of_version_7_move_into_their_queues_with_four_shards() {
+    let name = "groups_of_version_7_move_into_their_queues_with_four_shards";
+    upgrade(name, VERSION_7, 4).await;
 }

@@ -28,6 +28,11 @@ pub(crate) struct Release {
 
 /// The newest release. If this binary has the same cluster version, an upgrade raises nothing.
 pub(crate) const PREVIOUS: Release = Release {
+    commit: "5d06295",
+    version: 8,
+};
+/// The last release without sinks and without one queue per shared subscription.
+pub(crate) const VERSION_7: Release = Release {
     commit: "a8921d5",
     version: 7,
 };
@@ -309,6 +314,20 @@ async fn a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open() {
     upgrade.replace(2, End::Stopped, Binary::Old).await;
     assert_eq!(upgrade.version(1).await["active"], PREVIOUS.version);
     upgrade.finish().await;
+}
+
+#[tokio::test]
+#[ignore = "make test-upgrade RELEASES=all"]
+async fn an_upgrade_from_version_7_loses_and_repeats_nothing() {
+    let name = "an_upgrade_from_version_7_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, VERSION_7, End::Stopped).await;
+}
+
+#[tokio::test]
+#[ignore = "make test-upgrade RELEASES=all"]
+async fn an_upgrade_by_kills_from_version_7_loses_and_repeats_nothing() {
+    let name = "an_upgrade_by_kills_from_version_7_loses_and_repeats_nothing";
+    upgrade_with_rollbacks(name, VERSION_7, End::Killed).await;
 }
 
 #[tokio::test]

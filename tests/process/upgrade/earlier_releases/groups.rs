@@ -1,5 +1,5 @@
-//! Shared subscriptions at cluster version 7: the backlog of a declared group, and messages in
-//! transit to a member.
+//! Shared subscriptions: the backlog of a declared group, and messages in transit to a member. The
+//! fixtures of cluster version 7 have those in a session and in the outbox, and later ones as loans.
 //!
 //! The fixtures contain what [`create`] writes, so it must not change.
 
@@ -7,7 +7,7 @@ use codec::{PacketId, ProtocolVersion, Publish, Qos};
 use serde_json::{Value, json};
 use testkit::{Client, Cluster, ConnectOptions, wait_until};
 
-use super::{IN_TIME, Source, session};
+use super::{IN_TIME, Source};
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::access::connected;
 use crate::harness::exchange::{Taker, take, text, texts};
@@ -19,7 +19,7 @@ const V5: ProtocolVersion = ProtocolVersion::V5;
 const DECLARED: &str = "declared";
 /// The topic of an undeclared group, whose only member is persistent and offline.
 const IN_FLIGHT: &str = "in-flight";
-/// The topic of a declared group whose messages are in the outbox.
+/// The topic of a declared group whose messages are in transit to a clean member.
 const IN_OUTBOX: &str = "in-outbox";
 
 /// Messages of each QoS for [`DECLARED`] and [`IN_FLIGHT`].
@@ -27,15 +27,15 @@ const PAIRS: u64 = 10;
 const QUEUE_MESSAGES_MAX: u64 = 500;
 /// The Receive Maximum of the persistent member.
 const WINDOW: u16 = 4;
-/// The most messages that wait in a node's lane for one clean member.
+/// The most messages that are sent to one clean member before it acknowledges any.
 const LANE_MESSAGES: u64 = 100;
 const UNPLACED_MESSAGES: u64 = 30;
 
-fn filter(topic: &str) -> String {
+pub(super) fn filter(topic: &str) -> String {
     format!("$share/group/{topic}")
 }
 
-async fn group(cluster: &Cluster, topic: &str) -> Value {
+pub(super) async fn group(cluster: &Cluster, topic: &str) -> Value {
     let shown = ask_json(cluster.admin(1), &["groups", "show", &filter(topic)]).await;
     shown["groups"][0].clone()
 }
@@ -54,7 +54,7 @@ fn outbox_payloads() -> Vec<String> {
     payloads("job", 0..LANE_MESSAGES + UNPLACED_MESSAGES)
 }
 
-/// Creates the state. Returns the member that keeps messages in the outbox while it is connected.
+/// Creates the state. Returns the member that keeps messages in transit while it is connected.
 pub(super) async fn create(cluster: &Cluster) -> Client {
     let limit = QUEUE_MESSAGES_MAX.to_string();
     for filter in [DECLARED, IN_OUTBOX].map(filter) {
@@ -78,8 +78,8 @@ pub(super) async fn create(cluster: &Cluster) -> Client {
     holder
 }
 
-/// Ends a session with a backlog while the only other member is clean and acknowledges nothing. What
-/// that member is sent stays in a node's lane, and the rest stays unplaced.
+/// Ends a session with a backlog while the only other member is clean and acknowledges nothing. That
+/// member is sent one window, and the rest waits.
 async fn fill_outbox(cluster: &Cluster, source: &mut Client) -> Client {
     let ended = ConnectOptions::persistent("ended-member", V5);
     let _ended = member(cluster, 1, &ended, IN_OUTBOX).await;
@@ -96,10 +96,10 @@ async fn fill_outbox(cluster: &Cluster, source: &mut Client) -> Client {
     holder
 }
 
-/// Asserts that no session stores the messages of [`IN_OUTBOX`], and that some were not sent.
-pub(super) async fn assert_in_outbox(cluster: &Cluster, holder: &mut Client) {
-    let queue = session(cluster, &format!("$admin/{}", filter(IN_OUTBOX))).await;
-    assert!(queue["queued"] == 0 && queue["in_flight"] == 0, "{queue}");
+/// Asserts that the clean member still holds one window of [`IN_OUTBOX`], and was sent nothing more.
+pub(super) async fn assert_in_transit(cluster: &Cluster, holder: &mut Client) {
+    let group = group(cluster, IN_OUTBOX).await;
+    assert_eq!(group["members"][0]["messages"], LANE_MESSAGES, "{group}");
     assert_eq!(holder.ping_barrier().await, []);
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn verify(cluster: &Cluster, source: Source) {
     verify_in_flight(cluster, source).await;
 }
 
-async fn wait_for_backlog(cluster: &Cluster, topic: &str, messages: usize) {
+pub(super) async fn wait_for_backlog(cluster: &Cluster, topic: &str, messages: usize) {
     let what = format!("the group of {topic} has {messages} messages");
     wait_until(&what, IN_TIME, async || {
         group(cluster, topic).await["messages"] == messages
@@ -126,7 +126,7 @@ async fn wait_for_backlog(cluster: &Cluster, topic: &str, messages: usize) {
 }
 
 /// Receives the backlog of a group as a new member, in any order.
-async fn drain(cluster: &Cluster, topic: &str, mut expected: Vec<(String, Qos)>) {
+pub(super) async fn drain(cluster: &Cluster, topic: &str, mut expected: Vec<(String, Qos)>) {
     let options = ConnectOptions::transient("new-member", V5);
     let mut worker = connected(cluster, 1, &options).await;
     let early = worker.subscribe(&filter(topic), Qos::ExactlyOnce).await;
