@@ -192,10 +192,7 @@ impl Suite {
             let peer = self.measure(bench, &bench.durable("mosquitto", &mosquitto, qos))?;
             let own = self.measure(bench, &bench.durable("holdfast", &holdfast, qos))?;
             let workload = format!("durable QoS {qos}, full rate: CPU per message");
-            let limits = Limits {
-                must: 0.9,
-                aim: 0.6,
-            };
+            let limits = Limits::cost(0.6);
             self.compare(
                 &workload,
                 "us",

@@ -33,10 +33,7 @@ impl Suite {
             workload,
             "us",
             both(|it| it.large_cpu_us),
-            Limits {
-                must: 1.0,
-                aim: 1.5,
-            },
+            Limits::cost(1.5),
         );
         let workload = "durable QoS 1, 4 KiB, full rate: p99 from publisher to subscriber";
         self.record(workload, "ms", own.large_ms, Limits::latency(20.0));

@@ -33,14 +33,8 @@ const SHAPES: [Shape; 3] = [
         topics: 5_000,
         shared: false,
         rate_per_s: 5_000.0,
-        cpu: Limits {
-            must: 0.8,
-            aim: 2.0,
-        },
-        p99_ms: Limits {
-            must: 0.5,
-            aim: 5.0,
-        },
+        cpu: Limits::cost(2.0),
+        p99_ms: Limits::latency(5.0),
     },
     Shape {
         name: "fan-out, 5 publishers at 2 msg/s to 1,000 subscribers",
@@ -49,10 +43,7 @@ const SHAPES: [Shape; 3] = [
         topics: 1,
         shared: false,
         rate_per_s: 10.0,
-        cpu: Limits {
-            must: 0.85,
-            aim: 1.0,
-        },
+        cpu: Limits::cost(1.0),
         p99_ms: Limits::latency(20.0),
     },
     Shape {
