@@ -2,6 +2,7 @@
 
 mod backup;
 mod backup_streams;
+mod damaged_files;
 mod disk_full;
 mod durable_names;
 mod fsync;
