@@ -35,7 +35,13 @@ impl Message {
     /// [`size`](Self::size), it counts each User Property even if the name and value are empty.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.size() + self.properties.user_properties.len() * USER_PROPERTY_BYTES
+        self.size() + self.overhead_bytes()
+    }
+
+    /// Returns the part of [`memory_bytes`](Self::memory_bytes) that the size leaves out. O(1).
+    #[must_use]
+    pub fn overhead_bytes(&self) -> usize {
+        self.properties.user_properties.len() * USER_PROPERTY_BYTES
     }
 
     /// Returns a copy that does not pin the read buffer. Allocates once for the topic and payload,

@@ -35,6 +35,7 @@ mod output;
 mod pending;
 mod progress;
 mod publish;
+mod queue_overhead;
 mod rate_limit;
 mod read_ahead;
 mod reason_string;
@@ -68,6 +69,7 @@ use crate::connection::legacy::UnsettledShared;
 use crate::connection::lifecycle::Requests;
 use crate::connection::membership::Membership;
 use crate::connection::pending::{ParkedPublishes, PendingPublishes};
+use crate::connection::queue_overhead::QueueOverhead;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::retained::RetainedReads;
 use crate::connection::session_store::SessionStore;
@@ -101,6 +103,8 @@ pub(crate) struct Connection {
     gate: Gate,
     /// The session, either in its shard or in local memory.
     session_store: SessionStore,
+    /// The memory of a transient session's queue that the session does not count.
+    queue_overhead: QueueOverhead,
     /// Decides what is sent to the client next.
     sender: Sender,
     /// Inbound PUBLISHes that are not yet acknowledged.
@@ -156,6 +160,7 @@ impl Connection {
             mailbox,
             inbox: Inbox::default(),
             session_store,
+            queue_overhead: QueueOverhead::default(),
             sender,
             publishes: PendingPublishes::new(),
             parked: ParkedPublishes::default(),

@@ -148,16 +148,23 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Returns the bytes that this copy counts toward the limits of a queue: the memory that it keeps
-    /// in use if its message is in memory, and otherwise the size of the stored message.
+    /// Returns the bytes that this copy counts toward the limits of a connection: the size of its
+    /// message, and its [overhead](Self::overhead_bytes).
     #[must_use]
     pub fn charged_bytes(&self) -> usize {
-        match &self.body {
-            Body::Here(stored) => {
-                (stored.message.memory_bytes()).saturating_add(self.identifier_bytes())
-            }
-            Body::Stored(reference) => usize::try_from(reference.size_bytes).unwrap_or(usize::MAX),
-        }
+        let size_bytes = usize::try_from(self.body.size_bytes()).unwrap_or(usize::MAX);
+        size_bytes.saturating_add(self.overhead_bytes())
+    }
+
+    /// Returns the memory that this copy takes beyond the size of its message: that of its
+    /// Subscription Identifiers and, if the message is in memory, of its User Properties.
+    #[must_use]
+    pub fn overhead_bytes(&self) -> usize {
+        let of_message = match &self.body {
+            Body::Here(stored) => stored.message.overhead_bytes(),
+            Body::Stored(_) => 0,
+        };
+        of_message.saturating_add(self.identifier_bytes())
     }
 
     /// Returns the memory of the Subscription Identifiers, which each copy has of its own.
@@ -238,9 +245,8 @@ mod tests {
         assert!(!Body::from(Arc::new(stored(None, None))).is_expired(Timestamp::MAX));
     }
 
-    /// The charge of a stored copy is replicated state, and must never change.
     #[test]
-    fn a_copy_in_memory_is_also_charged_for_its_properties_and_identifiers() {
+    fn a_copy_is_also_charged_for_its_properties_and_identifiers() {
         let mut stored = stored(None, None);
         stored.message.properties.user_properties = vec![Default::default(); 10];
         let mut delivery = Delivery {
@@ -252,7 +258,7 @@ mod tests {
         };
         assert_eq!(delivery.charged_bytes(), 12 + 10 * 64 + 100 * 4);
         delivery.body.unload();
-        assert_eq!(delivery.charged_bytes(), 12);
+        assert_eq!(delivery.charged_bytes(), 12 + 100 * 4);
     }
 
     /// [MQTT-3.3.2-6]

@@ -17,8 +17,8 @@ pub struct SessionLimits {
     /// Maximum messages queued behind the window; 0 disables the queue. The default holds a day of
     /// one message per second.
     pub queue_messages_max: u32,
-    /// Maximum bytes ([`Delivery::charged_bytes`]) queued behind the window. For large messages, the
-    /// default is reached long before `queue_messages_max`.
+    /// Maximum bytes (`Message::size`) queued behind the window. For large messages, the default is
+    /// reached long before `queue_messages_max`.
     pub queue_bytes_max: u64,
     /// What happens to a message that does not fit the queue.
     pub queue_overflow: QueueOverflow,

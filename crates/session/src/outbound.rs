@@ -278,13 +278,12 @@ impl Outbound {
         self.packet_ids = PacketIds::starting_after(self.packet_ids.last());
     }
 
-    /// Replaces the message of a delivery in flight with a reference.
+    /// Frees what a delivery in flight needs only to be sent again.
     pub(crate) fn unload(&mut self, position: u64) {
         let owed = self.in_flight.get_mut(&position).map(|it| &mut it.owed);
         if let Some(Owed::Puback(delivery) | Owed::Pubrec(delivery)) = owed {
-            self.in_flight_bytes -= queue::size_bytes(delivery);
             delivery.body = Body::Stored(delivery.body.reference());
-            self.in_flight_bytes += queue::size_bytes(delivery);
+            delivery.identifiers = Vec::new();
         }
     }
 

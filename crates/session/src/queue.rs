@@ -116,7 +116,7 @@ pub(crate) fn could_fit(size_bytes: u64, limits: &SessionLimits) -> bool {
 
 /// Returns the bytes that a delivery counts toward `queue_bytes_max`.
 pub(crate) fn size_bytes(delivery: &Delivery) -> u64 {
-    u64::try_from(delivery.charged_bytes()).unwrap_or(u64::MAX)
+    u64::from(delivery.body.size_bytes())
 }
 
 #[cfg(test)]

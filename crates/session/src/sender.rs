@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use codec::{PacketId, Qos, ReasonCode, Timestamp};
 
-use crate::delivery::{Body, Delivery};
+use crate::delivery::Delivery;
 use crate::event::Resend;
 use crate::limits::Lookahead;
 use ack_delay::AckDelay;
@@ -430,9 +430,5 @@ fn bytes_of(delivery: &Delivery) -> usize {
 
 /// Returns whether the session's bound on the lookahead covers deliveries like this one.
 fn may_wait_ahead(delivery: &Delivery) -> bool {
-    let overhead_bytes = match &delivery.body {
-        Body::Here(stored) => (delivery.charged_bytes()).saturating_sub(stored.message.size()),
-        Body::Stored(_) => delivery.identifier_bytes(),
-    };
-    delivery.share.is_none() && overhead_bytes <= LOOKAHEAD_OVERHEAD_BYTES_MAX
+    delivery.share.is_none() && delivery.overhead_bytes() <= LOOKAHEAD_OVERHEAD_BYTES_MAX
 }

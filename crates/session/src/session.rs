@@ -177,8 +177,8 @@ impl Session {
         self.outbound.remove(position, out);
     }
 
-    /// Replaces the message of a delivery in flight with a reference. Only for a session that ends with
-    /// its connection, and so never sends a message again.
+    /// Frees the message and the Subscription Identifiers of a delivery in flight. Only for a session
+    /// that ends with its connection, and so never sends a message again.
     pub fn unload_in_flight(&mut self, position: u64) {
         self.outbound.unload(position);
     }

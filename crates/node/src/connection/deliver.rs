@@ -243,7 +243,16 @@ impl Connection {
     pub(super) fn apply_to_session(&mut self, input: session::Input) -> Result<(), End> {
         let mut outputs = OF_SESSION.take();
         if let SessionStore::Transient(session) = &mut self.session_store {
+            let mut overhead_bytes = 0;
+            if let session::Input::Deliver(delivery) = &input {
+                overhead_bytes = delivery.overhead_bytes();
+            }
             session.apply(self.now, input, &mut outputs);
+            for output in &outputs {
+                if let session::Output::Queued { position } = output {
+                    self.queue_overhead.add(*position, overhead_bytes);
+                }
+            }
         }
         self.apply_outputs(&mut outputs)?;
         outputs.shrink_to(OUTPUTS_KEPT_MAX);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::num::NonZeroU64;
 
-use raft_store::{Refusal, Response};
+use raft_store::{QueueExtent, Refusal, Response};
 use session::sender::{Input, Live};
 
 use crate::base::proto::SharedOutcomeKind;
@@ -182,10 +182,14 @@ impl Connection {
     /// Reports the number of unsent live messages and the socket buffer sizes to the mailbox.
     pub(super) fn settle(&mut self) {
         let queued = match &self.session_store {
-            SessionStore::Transient(session) => Backlog {
-                messages: session.queue_len(),
-                bytes: usize::try_from(session.queue_bytes()).unwrap_or(usize::MAX),
-            },
+            SessionStore::Transient(session) => {
+                let first_queued = QueueExtent::of_session(session).head;
+                let size_bytes = usize::try_from(session.queue_bytes()).unwrap_or(usize::MAX);
+                Backlog {
+                    messages: session.queue_len(),
+                    bytes: size_bytes.saturating_add(self.queue_overhead.bytes_from(first_queued)),
+                }
+            }
             SessionStore::Hosted(_) => Backlog::default(),
         };
         let (messages, bytes) = self.sender.live_backlog();

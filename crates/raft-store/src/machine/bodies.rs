@@ -97,8 +97,7 @@ pub enum BodyLookup {
 
 /// Returns the memory that a message takes beyond its size, which the size of its entry does not show.
 pub(super) fn overhead_bytes(message: &Message) -> u64 {
-    let bytes = message.memory_bytes().saturating_sub(message.size());
-    u64::try_from(bytes).unwrap_or(u64::MAX)
+    u64::try_from(message.overhead_bytes()).unwrap_or(u64::MAX)
 }
 
 impl CachedBody {
