@@ -45,6 +45,8 @@ async fn a_session_with_a_long_client_id_and_many_subscriptions_is_cheap_and_res
     let name = "a_session_with_a_long_client_id_and_many_subscriptions_is_cheap_and_resumes";
     let raised = ClusterOptions {
         limits: RAISED_LIMIT,
+        // On a starved machine, a node can lose its lease while it applies so many subscriptions.
+        alone: true,
         ..options()
     };
     let mut cluster = Cluster::start(name, raised).await;

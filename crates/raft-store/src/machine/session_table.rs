@@ -13,6 +13,8 @@ use codec::ClientId;
 const HINTS_PER_RECORD: usize = 4;
 /// Bounds the hints of a shard to 384 KiB.
 const HINTS_MAX: usize = 1 << 14;
+/// Only this much of the end of an ID is hashed, because a SUBSCRIBE looks up its client for each filter.
+const HASHED_BYTES_MAX: usize = 128;
 
 /// An ordered map from client IDs to records.
 #[derive(Debug)]
@@ -29,7 +31,9 @@ pub(super) struct SessionTable<R> {
 fn hint_index(client_id: &ClientId, len: usize) -> usize {
     let mix =
         |hash: u64, word: u64| (hash.rotate_left(29) ^ word).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    let (words, rest) = client_id.as_str().as_bytes().as_chunks();
+    let bytes = client_id.as_str().as_bytes();
+    let (_, hashed) = bytes.split_at(bytes.len().saturating_sub(HASHED_BYTES_MAX));
+    let (words, rest) = hashed.as_chunks();
     let last = (rest.iter()).fold(0, |word: u64, byte| word.rotate_left(8) | u64::from(*byte));
     let hash = words.iter().copied().map(u64::from_le_bytes).fold(0, mix);
     usize::from(u16::try_from(mix(mix(hash, last), 0) >> 48).unwrap_or(0)) & len.saturating_sub(1)
