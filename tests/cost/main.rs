@@ -31,7 +31,7 @@ use codec::Qos;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use testkit::{Random, binary_under_test, report, scale};
 
-use crate::verdict::{MIB, Rule, Violation};
+use crate::verdict::{CPU_BUDGET, MIB, Rule, Violation};
 use crate::workload::{Behavior, Dimension, FACTOR, Style, Workload};
 
 /// How much more CPU time the development build may take than the release build.
@@ -90,7 +90,7 @@ fn a_workload_that_is_small_in_every_dimension_is_accepted_and_delivered() {
         },
     };
     workload.sizes.insert(Dimension::Messages, 300);
-    let outcome = run::run(&workload, slowdown());
+    let outcome = run::run(&workload, slowdown(), Duration::MAX);
     assert_eq!(outcome.rejections, 0, "{}", outcome.steps);
     let expected = workload.input().deliveries;
     assert!(outcome.deliveries as f64 >= expected, "{}", outcome.steps);
@@ -206,8 +206,9 @@ struct Attempt {
 
 fn attempt(workload: &Workload, slowdown: u32) -> Attempt {
     let smaller = workload.small();
-    let small = run::run(&smaller, slowdown);
-    let large = run::run(workload, slowdown);
+    let small = run::run(&smaller, slowdown, CPU_BUDGET * slowdown);
+    let cpu_budget = verdict::cpu_budget(&small.run, &workload.input(), slowdown);
+    let large = run::run(workload, slowdown, cpu_budget);
     let (small_steps, large_steps) = (small.steps, large.steps);
     let cost = &large.run.cost;
     Attempt {

@@ -13,10 +13,9 @@ use crate::usage::Usage;
 use crate::verdict::{Cost, MIB, Run, is_decided};
 use crate::workload::Input;
 
-/// A run ends when the node has used this much disk space or CPU time. Its verdict ends it before
+/// A run ends when the node has used this much disk space. Its verdict ends it before
 /// the node has much more than a gigabyte of memory.
 const DISK_BYTES_MAX: f64 = 1_536.0 * MIB;
-const CPU_MAX: Duration = Duration::from_secs(10);
 /// The kernel's limit, for a node that allocates faster than the checks notice.
 const ALLOCATED_BYTES_MAX: u64 = 4 << 30;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -87,6 +86,7 @@ impl<'a> Meter<'a> {
         workload: impl Future<Output = ()>,
         input: Input,
         slowdown: u32,
+        cpu_budget: Duration,
     ) -> (Run, String) {
         let sample = || Run {
             input,
@@ -98,7 +98,7 @@ impl<'a> Meter<'a> {
                 let cost = &run.cost;
                 if is_decided(&run, slowdown)
                     || cost.disk_bytes > DISK_BYTES_MAX
-                    || cost.cpu > CPU_MAX * slowdown
+                    || cost.cpu > cpu_budget
                 {
                     return self.record_step(", ended early");
                 }

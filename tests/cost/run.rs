@@ -29,7 +29,7 @@ pub(crate) struct Outcome {
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run(workload: &Workload, slowdown: u32) -> Outcome {
+pub(crate) async fn run(workload: &Workload, slowdown: u32, cpu_budget: Duration) -> Outcome {
     let cluster = Cluster::start("cost", options()).await;
     let meter = Meter::start(&cluster);
     let operator = Operator {
@@ -44,7 +44,9 @@ pub(crate) async fn run(workload: &Workload, slowdown: u32) -> Outcome {
         credentials: operator.add_login().await,
     };
     let played = Box::pin(play(&clients, &operator));
-    let (run, mut steps) = meter.measure(played, workload.input(), slowdown).await;
+    let (run, mut steps) = meter
+        .measure(played, workload.input(), slowdown, cpu_budget)
+        .await;
     if run.cost.has_exited {
         steps.push_str(&cluster.node_log(1));
     }

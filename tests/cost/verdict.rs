@@ -10,6 +10,8 @@ pub(crate) const MIB: f64 = 1_024.0 * KIB;
 
 /// The CPU time that the node may spend while an unrelated client waits for one response.
 const WAIT_MAX: Duration = Duration::from_millis(250);
+/// The CPU time after which a run is normally stopped, and judged by what it has cost so far.
+pub(crate) const CPU_BUDGET: Duration = Duration::from_secs(10);
 /// How much faster than the input a cost may grow. A product of two dimensions grows ten times faster.
 const GROWTH_MARGIN: f64 = 4.0;
 /// What any workload may add to the memory and to the data directory.
@@ -69,15 +71,15 @@ pub(crate) struct Violation {
 pub(crate) fn violations(small: &Run, large: &Run, slowdown: u32) -> Vec<Violation> {
     let growth = GROWTH_MARGIN * large.input.growth_from(&small.input);
     let (before, after) = (&small.cost, &large.cost);
+    let cpu_allowed = cpu_allowed(small, &large.input, slowdown);
     // Below these floors, the smaller run measures noise.
-    let cpu = before.cpu.max(Duration::from_millis(100) * slowdown);
     let memory = before.memory_bytes.max(8.0 * MIB);
     let disk = before.disk_bytes.max(2.0 * MIB);
     let growths = [
         (
             Rule::CpuGrowth,
             after.cpu.as_secs_f64(),
-            growth * cpu.as_secs_f64(),
+            cpu_allowed.as_secs_f64(),
         ),
         (Rule::MemoryGrowth, after.memory_bytes, growth * memory),
         (Rule::DiskGrowth, after.disk_bytes, growth * disk),
@@ -95,6 +97,22 @@ pub(crate) fn violations(small: &Run, large: &Run, slowdown: u32) -> Vec<Violati
         }
     }
     found
+}
+
+/// The CPU time at which the larger run is stopped: just after it has broken the rule on growth,
+/// unless that would take too long.
+pub(crate) fn cpu_budget(small: &Run, input: &Input, slowdown: u32) -> Duration {
+    let (budget, allowed) = (CPU_BUDGET * slowdown, cpu_allowed(small, input, slowdown));
+    if allowed > 6 * budget {
+        return budget;
+    }
+    allowed.max(budget)
+}
+
+fn cpu_allowed(small: &Run, input: &Input, slowdown: u32) -> Duration {
+    // Below this floor, the smaller run measures noise.
+    let cpu = small.cost.cpu.max(Duration::from_millis(100) * slowdown);
+    cpu.mul_f64(GROWTH_MARGIN * input.growth_from(&small.input))
 }
 
 /// Whether a run in progress has already broken a rule by so much that the rest would add nothing.
@@ -272,6 +290,14 @@ mod tests {
     fn no_input_entitles_a_node_to_outgrow_its_container() {
         let run = subscribing(1_000_000);
         assert_eq!(rules(&violations(&run, &run, 1)), [Rule::Memory]);
+    }
+
+    #[test]
+    fn a_run_is_not_stopped_shortly_before_it_would_break_the_rule_on_growth() {
+        let budget = |small, large| cpu_budget(&subscribing(small), &subscribing(large).input, 1);
+        assert_eq!(budget(100, 1_000), CPU_BUDGET);
+        assert_eq!(budget(5_000, 50_000), Duration::from_secs(40));
+        assert_eq!(budget(5_000, 500_000), CPU_BUDGET);
     }
 
     #[test]
