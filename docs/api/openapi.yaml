@@ -3464,7 +3464,7 @@ components:
           additionalProperties:
             type: string
         group_members:
-          description: The node's members of shared subscriptions that have a clean session or are stalled.
+          description: Up to 1,000 of the node's members of shared subscriptions that have a clean session or are stalled, and fewer if their names are long.
           type: array
           items:
             $ref: '#/components/schemas/GroupMember'

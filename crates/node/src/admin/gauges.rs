@@ -76,14 +76,12 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 }
 
 fn set_group_gauges(broker: &Broker) {
-    let samples = backlog::stored(broker)
-        .into_values()
-        .map(|group| GroupSample {
-            is_declared: group.declared.is_some(),
-            messages: group.messages,
-            oldest_age_s: group.oldest_age_s.unwrap_or(0),
-            filter: group.filter,
-        });
+    let samples = backlog::stored(broker).map(|group| GroupSample {
+        is_declared: group.declared.is_some(),
+        messages: group.messages,
+        oldest_age_s: group.oldest_age_s.unwrap_or(0),
+        label: group_series::label(&group.filter),
+    });
     group_series::set(samples.collect());
     if let Some(zero) = broker.shards.shard(ShardId::ZERO) {
         count::groups::failing_jobs(zero.with_machine(|it| it.failing_jobs(FAILING_MAX).len()));

@@ -1,6 +1,7 @@
 //! `/groups`: the backlog of each shared subscription, and the declaration of groups.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,22 +66,10 @@ pub(super) async fn list(
     let after: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let nodes = cluster.nodes().await;
     let mut groups = backlog::stored(&cluster.broker);
-    let is_lending = cluster.broker.dispatch.routes.is_lending();
-    for reported in reported_members(&nodes).filter(|_| !is_lending) {
-        let group = backlog::entry(&mut groups, &reported.group);
-        match group
-            .members
-            .iter_mut()
-            .find(|it| reported.is_persistent && it.client_id == reported.client_id)
-        {
-            Some(stored) => stored.state = reported.state.clone(),
-            None => {
-                group.messages = group.messages.saturating_add(reported.messages);
-                group.members.push(reported.clone());
-            }
-        }
+    if !cluster.broker.dispatch.routes.is_lending() {
+        groups = Box::new(with_reported_members(groups, &nodes).into_values());
     }
-    let mut selected = groups.into_values().filter(|group| {
+    let mut selected = groups.filter(|group| {
         after
             .as_ref()
             .is_none_or(|after| group.filter > after.filter)
@@ -100,6 +89,29 @@ pub(super) async fn list(
         incomplete: unreachable_nodes(&nodes),
         groups,
     })
+}
+
+/// Adds what the nodes report about their members to the stored groups.
+fn with_reported_members(
+    stored: impl Iterator<Item = Group>,
+    nodes: &Nodes,
+) -> BTreeMap<String, Group> {
+    let mut groups = backlog::by_filter(stored);
+    for reported in reported_members(nodes) {
+        let group = backlog::entry(&mut groups, &reported.group);
+        match group
+            .members
+            .iter_mut()
+            .find(|it| reported.is_persistent && it.client_id == reported.client_id)
+        {
+            Some(stored) => stored.state = reported.state.clone(),
+            None => {
+                group.messages = group.messages.saturating_add(reported.messages);
+                group.members.push(reported.clone());
+            }
+        }
+    }
+    groups
 }
 
 /// Counts the connected members, and keeps those that need attention most.

@@ -19,8 +19,8 @@ static GROUPS: Mutex<Vec<GroupSample>> = Mutex::new(Vec::new());
 /// The stored backlog of one group.
 #[derive(Debug)]
 pub(crate) struct GroupSample {
-    /// Topic Filter of the shared subscription.
-    pub(crate) filter: String,
+    /// The [`label`] of the group's Topic Filter.
+    pub(crate) label: String,
     /// Whether the group has a queue of its own.
     pub(crate) is_declared: bool,
     /// Messages that are not acknowledged.
@@ -46,19 +46,16 @@ pub(super) fn render() -> String {
 fn select(mut groups: Vec<GroupSample>) -> Vec<GroupSample> {
     groups.sort_by_key(|group| Reverse((group.is_declared, group.messages)));
     groups.truncate(GROUPS_MAX);
-    for group in &mut groups {
-        group.filter = label(&group.filter);
-    }
     // The hash is not cryptographic, and a repeated series would make the scrape invalid.
     let mut labels = HashSet::new();
-    groups.retain(|group| labels.insert(group.filter.clone()));
+    groups.retain(|group| labels.insert(group.label.clone()));
     groups.shrink_to_fit();
     groups
 }
 
 /// Returns the filter, or its start and a hash of all of it. The second form is longer than any
 /// filter of the first, so no group can be named like the label of another.
-fn label(filter: &str) -> String {
+pub(crate) fn label(filter: &str) -> String {
     if filter.len() <= LABEL_BYTES_MAX {
         return filter.to_owned();
     }
@@ -73,7 +70,7 @@ fn family(name: &str, groups: &[GroupSample], value: fn(&GroupSample) -> u64) ->
     };
     let lines = groups.iter().map(|group| {
         let label = group
-            .filter
+            .label
             .replace('\\', r"\\")
             .replace('"', "\\\"")
             .replace('\n', r"\n");
@@ -92,7 +89,7 @@ mod tests {
 
     fn sample(filter: &str, is_declared: bool, messages: u64) -> GroupSample {
         GroupSample {
-            filter: filter.to_owned(),
+            label: label(filter),
             is_declared,
             messages,
             oldest_age_s: 0,
@@ -106,7 +103,7 @@ mod tests {
         groups.extend([sample("large", false, 2), sample("declared", true, 0)]);
         let kept = select(groups);
         assert_eq!(kept.len(), GROUPS_MAX);
-        assert_eq!([&*kept[0].filter, &*kept[1].filter], ["declared", "large"]);
+        assert_eq!([&*kept[0].label, &*kept[1].label], ["declared", "large"]);
     }
 
     #[test]
@@ -122,11 +119,11 @@ mod tests {
         let (one, other) = (format!("{longest}1"), format!("{longest}2"));
         let filters = [&longest, &one, &other, &label(&one), &longest.repeat(200)];
         let kept = select(filters.map(|filter| sample(filter, false, 1)).into());
-        assert_eq!((kept.len(), &kept[0].filter), (filters.len(), &longest));
+        assert_eq!((kept.len(), &kept[0].label), (filters.len(), &longest));
         assert!(
             kept[1..]
                 .iter()
-                .all(|it| it.filter.len() == LABEL_BYTES_MAX + 35)
+                .all(|it| it.label.len() == LABEL_BYTES_MAX + 35)
         );
     }
 }

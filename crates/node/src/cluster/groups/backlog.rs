@@ -12,31 +12,36 @@ use crate::cluster::broker::Broker;
 use crate::cluster::groups::legacy::backlog::assigned;
 use crate::cluster::groups::start;
 
-/// Returns each group by its filter.
-pub(crate) fn stored(broker: &Broker) -> BTreeMap<String, Group> {
+/// Returns the groups in the order of their filters. A description copies the filter for each
+/// member, so it is made only when the caller asks for the next group.
+pub(crate) fn stored(broker: &Broker) -> Box<dyn Iterator<Item = Group> + '_> {
     let Some(zero) = broker
         .shards
         .shard(ShardId::ZERO)
         .filter(|_| broker.dispatch.routes.is_lending())
     else {
-        return assigned(broker);
+        return Box::new(assigned(broker).into_values());
     };
     let lent = zero
         .with_machine(Machine::lent_groups)
         .into_iter()
         .map(|it| describe(broker, it));
-    let mut groups = BTreeMap::from_iter(lent.map(|it| (it.filter.clone(), it)));
-    if !start::is_complete(broker) {
-        // The two views overlap while backlogs move.
-        for (filter, earlier) in assigned(broker) {
-            let group = entry(&mut groups, &filter);
-            (group.messages, group.declared) = (
-                group.messages.max(earlier.messages),
-                group.declared.or(earlier.declared),
-            );
-        }
+    if start::is_complete(broker) {
+        return Box::new(lent);
     }
-    groups
+    // The two views overlap while backlogs move.
+    let mut groups = by_filter(lent);
+    for (filter, earlier) in assigned(broker) {
+        let group = entry(&mut groups, &filter);
+        group.messages = group.messages.max(earlier.messages);
+        group.declared = group.declared.or(earlier.declared);
+    }
+    Box::new(groups.into_values())
+}
+
+/// Collects groups by their filters.
+pub(crate) fn by_filter(groups: impl Iterator<Item = Group>) -> BTreeMap<String, Group> {
+    groups.map(|group| (group.filter.clone(), group)).collect()
 }
 
 fn describe(broker: &Broker, group: LentGroup) -> Group {

@@ -23,6 +23,8 @@ use crate::metrics::count;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most memberships that a node reports.
 const REPORTED_MAX: usize = 1_000;
+/// The most bytes that the filters and client IDs of the reported memberships may take.
+const REPORTED_NAME_BYTES_MAX: usize = 2 << 20;
 
 /// What is known of a member from the last check.
 #[derive(Clone, Copy)]
@@ -37,22 +39,36 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
     loop {
         ticks::pause(CHECK_INTERVAL).await;
         let before = std::mem::take(&mut known);
-        let mut reported = Vec::new();
+        let mut members = Vec::new();
         // Without a lease, acknowledgements may wait unread.
         if let Some(local) = broker.serving() {
-            for member in local.registry.shared_members() {
-                let progress = check(&broker, &local, &member, before.get(&member.connection));
+            members = local.registry.shared_members();
+            for member in &members {
+                let progress = check(&broker, &local, member, before.get(&member.connection));
                 known.insert(member.connection, progress);
-                reported.extend(describe(&broker, &member));
             }
         }
-        reported.sort_by_key(|member| member.state != MemberState::Stalled);
-        count::groups::stalled_members(
-            reported.partition_point(|it| it.state == MemberState::Stalled),
-        );
-        reported.truncate(REPORTED_MAX);
-        *broker.groups.members.lock() = reported;
+        let (stalled, others): (Vec<_>, Vec<_>) = members
+            .iter()
+            .partition(|member| member.mailbox.member.is_stalled());
+        count::groups::stalled_members(stalled.iter().map(|member| member.groups.len()).sum());
+        let stalled_first = stalled.into_iter().chain(others);
+        let memberships = stalled_first.flat_map(|member| describe(&broker, member));
+        *broker.groups.members.lock() = first_memberships(memberships);
     }
+}
+
+/// Takes as many memberships as a node reports.
+fn first_memberships(memberships: impl Iterator<Item = GroupMember>) -> Vec<GroupMember> {
+    let (mut reported, mut bytes) = (Vec::new(), 0);
+    for membership in memberships.take(REPORTED_MAX) {
+        bytes += membership.group.len() + membership.client_id.len();
+        if bytes > REPORTED_NAME_BYTES_MAX {
+            break;
+        }
+        reported.push(membership);
+    }
+    reported
 }
 
 fn check(
@@ -132,4 +148,27 @@ fn describe(broker: &Broker, member: &LocalMember) -> impl Iterator<Item = Group
         messages: load.unsettled(),
         other: UnknownFields::new(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_limited_by_count_and_by_the_length_of_its_names() {
+        let reported = |filter_bytes: usize| {
+            let membership = || GroupMember {
+                group: "g".repeat(filter_bytes),
+                client_id: "c".to_owned(),
+                state: MemberState::Connected,
+                node: None,
+                is_persistent: false,
+                messages: 0,
+                other: UnknownFields::new(),
+            };
+            first_memberships(std::iter::repeat_with(membership)).len()
+        };
+        assert_eq!(reported(2_000), REPORTED_MAX);
+        assert_eq!(reported(65_535), 32);
+    }
 }
