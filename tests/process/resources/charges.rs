@@ -72,6 +72,14 @@ impl Measured {
         }
     }
 
+    async fn buffers_bytes(&self) -> f64 {
+        let samples = self.cluster.metrics(1).await;
+        let gauge = samples
+            .iter()
+            .find(|it| it.name == "holdfast_buffers_bytes");
+        gauge.map_or(0.0, |it| it.value)
+    }
+
     fn check_growth(&self) {
         let growth = self.cluster.peak_resident_bytes(1) - self.peak_before;
         assert!(growth < GROWTH_BYTES_MAX, "{} MiB", growth / MIB);
@@ -189,22 +197,15 @@ async fn a_clean_session_that_reads_without_acknowledging_takes_no_buffers() {
     let mut silent = node.subscriber(&options, "t").await;
     let publish = message("t", Qos::AtLeastOnce, 1, vec![b'x'; 500_000].into());
     node.publish(&publish, 40).await;
-    let buffers = async || {
-        let samples = node.cluster.metrics(1).await;
-        let gauge = samples
-            .iter()
-            .find(|it| it.name == "holdfast_buffers_bytes");
-        gauge.map_or(0.0, |it| it.value)
-    };
     wait_until("the unread messages count", READY_WITHIN, async || {
-        buffers().await > 5e6
+        node.buffers_bytes().await > 5e6
     })
     .await;
     for _ in 0..40 {
         assert!(matches!(silent.recv().await, Some(Packet::Publish(_))));
     }
     wait_until("the buffers are free", READY_WITHIN, async || {
-        buffers().await < 1e6
+        node.buffers_bytes().await < 1e6
     })
     .await;
 }
@@ -271,4 +272,26 @@ async fn many_wildcard_filters_are_searched_in_turns_after_their_suback() {
     assert_eq!(client.take().await.unwrap().topic.unwrap().as_str(), "1/v");
     let in_total = cpu_ticks(&node.cluster) - before;
     assert!(until_suback * 3 < in_total, "{until_suback} of {in_total}");
+}
+
+#[tokio::test]
+async fn long_topics_of_topic_aliases_count_as_buffers() {
+    let node = Measured::start("long_topics_of_topic_aliases_count_as_buffers").await;
+    let mut client = node.connect(&ConnectOptions::transient("hub", V5)).await;
+    for alias in 1..=16 {
+        let topic = format!("{alias:x<65000}");
+        let mut publish = message(&topic, Qos::AtLeastOnce, alias, Bytes::new());
+        publish.topic_alias = std::num::NonZeroU16::new(alias);
+        client.send(&Packet::Publish(publish)).await;
+        assert!(matches!(client.recv().await, Some(Packet::Puback(_))));
+    }
+    wait_until("the topics count", READY_WITHIN, async || {
+        node.buffers_bytes().await > 1e6
+    })
+    .await;
+    client.disconnect().await;
+    wait_until("the buffers are free", READY_WITHIN, async || {
+        node.buffers_bytes().await < 1e5
+    })
+    .await;
 }

@@ -6,9 +6,16 @@ use std::num::NonZeroU16;
 use codec::{TopicForm, TopicName};
 use lru::LruCache;
 
+/// Each connection keeps its own copy of a topic that has an alias. The broker defines no alias for
+/// a longer topic than this, and a client's alias for one counts toward the buffer budget.
+const SHORT_TOPIC_BYTES_MAX: usize = 512;
+
 /// Aliases that the client has defined.
 #[derive(Debug, Default)]
-pub(super) struct InboundAliases(BTreeMap<NonZeroU16, TopicName>);
+pub(super) struct InboundAliases {
+    topics: BTreeMap<NonZeroU16, TopicName>,
+    charged_bytes: usize,
+}
 
 /// The Topic Aliases of one connection.
 #[derive(Debug)]
@@ -22,12 +29,32 @@ pub(super) struct Aliases {
 impl InboundAliases {
     /// Maps `alias` to `topic`. The Topic Alias Maximum bounds the number of entries.
     pub(super) fn define(&mut self, alias: NonZeroU16, topic: &TopicName) {
-        self.0.insert(alias, topic.detached());
+        self.charged_bytes += charge(topic);
+        if let Some(replaced) = self.topics.insert(alias, topic.detached()) {
+            self.charged_bytes -= charge(&replaced);
+        }
+    }
+
+    /// Returns the bytes that count toward the buffer budget.
+    pub(super) fn charged_bytes(&self) -> usize {
+        self.charged_bytes
     }
 
     /// Returns the topic that the client has mapped to `alias`.
     pub(super) fn topic(&self, alias: NonZeroU16) -> Option<&TopicName> {
-        self.0.get(&alias)
+        self.topics.get(&alias)
+    }
+}
+
+fn is_long(topic: &TopicName) -> bool {
+    topic.as_bytes().len() > SHORT_TOPIC_BYTES_MAX
+}
+
+fn charge(topic: &TopicName) -> usize {
+    if is_long(topic) {
+        topic.as_bytes().len()
+    } else {
+        0
     }
 }
 
@@ -48,6 +75,9 @@ impl OutboundAliases {
         let Some(aliases) = &self.0 else {
             return TopicForm::Name;
         };
+        if is_long(topic) {
+            return TopicForm::Name;
+        }
         if let Some(alias) = aliases.peek(topic) {
             return TopicForm::Alias(*alias);
         }
@@ -137,5 +167,26 @@ mod tests {
         }
         assert_eq!(send(&mut aliases, "t/1"), TopicForm::Alias(alias(1)));
         assert_eq!(send(&mut aliases, "u"), TopicForm::DefineAlias(alias(2)));
+    }
+
+    #[test]
+    fn a_long_topic_gets_no_alias_from_the_broker() {
+        let mut aliases = OutboundAliases::new(2);
+        let short = "t".repeat(SHORT_TOPIC_BYTES_MAX);
+        assert_eq!(send(&mut aliases, &format!("{short}t")), TopicForm::Name);
+        assert_eq!(send(&mut aliases, &short), TopicForm::DefineAlias(alias(1)));
+    }
+
+    #[test]
+    fn a_long_topic_is_charged_until_the_client_redefines_its_alias() {
+        let mut aliases = InboundAliases::default();
+        let mut define = |number, bytes| {
+            aliases.define(alias(number), &topic(&"t".repeat(bytes)));
+            aliases.charged_bytes()
+        };
+        assert_eq!(define(1, SHORT_TOPIC_BYTES_MAX), 0);
+        assert_eq!(define(1, 513), 513);
+        assert_eq!(define(2, 1_000), 1_513);
+        assert_eq!(define(1, 1), 1_000);
     }
 }

@@ -83,6 +83,8 @@ pub(super) struct Wire {
     pub(super) last_packet: Instant,
     /// When bytes last arrived, even if they did not complete a packet.
     pub(super) last_bytes: Instant,
+    /// The bytes of the client's Topic Aliases that are charged with the buffers.
+    pub(super) alias_bytes: usize,
     /// The buffers' share of the node's buffer budget.
     pub(super) share: Share,
 }
@@ -102,6 +104,7 @@ impl Wire {
             is_unwritable: false,
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
+            alias_bytes: 0,
             share: Share::new(budget),
         }
     }
@@ -112,9 +115,10 @@ impl Wire {
         let input = self.input.len();
         self.share
             .set_read_ahead(self.share.read_ahead().min(input));
+        let received = input.saturating_add(self.alias_bytes);
         self.share
-            .set(input.saturating_add(self.output.own_bytes()));
-        input.saturating_add(self.output.len())
+            .set(received.saturating_add(self.output.own_bytes()));
+        received.saturating_add(self.output.len())
     }
 
     /// Returns a view of the next packet in the input buffer.
