@@ -46,6 +46,11 @@ pub const PEER_SOCKETS_MAX: usize = ACCEPTED_MAX + MEMBER_CONNECTIONS_MAX;
 /// Delay after `accept` fails, for example when file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Delay before an incomplete preface is examined again.
+const PREFACE_RETRY_DELAY: Duration = Duration::from_millis(20);
+
 /// How nodes authenticate each other.
 #[derive(Clone, Debug, Default)]
 pub enum PeerSecurity {
@@ -62,8 +67,7 @@ impl PeerSecurity {
     async fn accept(&self, socket: TcpStream) -> io::Result<Socket> {
         match self {
             Self::Open => {
-                // A peer sends immediately. An idle connection must time out, and free its slot.
-                socket.peek(&mut [0]).await?;
+                wait_for_preface(&socket).await?;
                 Ok(Socket::Tcp(socket))
             }
             Self::Secret(secret) => secret.accept(socket).await.map(Socket::Tcp),
@@ -101,6 +105,20 @@ impl PeerSecurity {
             Self::Tls(_) => "tls",
         };
         refuse_peer(peer, reason, &error.to_string());
+    }
+}
+
+/// Waits until the HTTP/2 server can accept or reject a connection. The server's pings start only
+/// after the preface, so until then only the handshake timeout frees the slot of a silent connection.
+async fn wait_for_preface(socket: &TcpStream) -> io::Result<()> {
+    let mut buffer = [0; PREFACE.len()];
+    loop {
+        let length = socket.peek(&mut buffer).await?;
+        let is_incomplete = (1..PREFACE.len()).contains(&length);
+        if !is_incomplete || buffer.get(..length) != PREFACE.get(..length) {
+            return Ok(());
+        }
+        sleep(PREFACE_RETRY_DELAY).await;
     }
 }
 
@@ -251,7 +269,7 @@ impl AsyncWrite for PeerIo {
 mod tests {
     use std::pin::pin;
 
-    use tokio::io::AsyncWriteExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
 
@@ -261,7 +279,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let connect = async || {
             let mut socket = TcpStream::connect(address).await.unwrap();
-            socket.write_all(b"P").await.unwrap();
+            socket.write_all(PREFACE).await.unwrap();
             socket
         };
         let mut incoming = pin!(incoming(listener, PeerSecurity::Open));
@@ -273,5 +291,19 @@ mod tests {
         assert!(timeout(ACCEPT_RETRY_DELAY, incoming.next()).await.is_err());
         open.pop();
         assert!(incoming.next().await.unwrap().is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_stalls_in_the_preface_is_closed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut stalled = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        stalled.write_all(b"PRI").await.unwrap();
+        let mut incoming = pin!(incoming(listener, PeerSecurity::Open));
+        tokio::select! {
+            _ = incoming.next() => panic!("the connection was accepted"),
+            read = stalled.read_u8() => assert!(read.is_err()),
+        }
     }
 }
