@@ -8,6 +8,8 @@ use crate::topic::TopicName;
 
 /// The memory that a decoded User Property takes in addition to its name and value.
 const USER_PROPERTY_BYTES: usize = 64;
+/// The size of an empty User Property in a packet: its identifier and two lengths.
+const EMPTY_USER_PROPERTY_BYTES: usize = 5;
 
 /// An Application Message. Unlike a PUBLISH, it has no Packet Identifier, DUP flag or Topic Alias.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +31,14 @@ impl Message {
     #[must_use]
     pub fn size(&self) -> usize {
         self.topic.as_bytes().len() + self.payload.len() + self.properties.size()
+    }
+
+    /// Returns the [`size`](Self::size), but at least the bytes that the User Properties would take in
+    /// a packet if they were empty.
+    #[must_use]
+    pub fn stored_bytes(&self) -> usize {
+        let framing = self.properties.user_properties.len() * EMPTY_USER_PROPERTY_BYTES;
+        self.size().max(framing)
     }
 
     /// Returns the bytes that the message takes in memory, excluding fixed overhead. Unlike

@@ -52,7 +52,8 @@ impl StoredMessage {
 pub struct BodyRef {
     /// ID of the body in its owner's store: [`StoredMessage::id`].
     pub id: u64,
-    /// `Message::size`, which a copy counts toward the queue limits.
+    /// What a copy counts toward the queue limits: `Message::size`, or in a shard
+    /// `Message::stored_bytes`.
     pub size_bytes: u32,
     /// When the message expires, by its owner's clock: [`StoredMessage::expires_at`].
     pub expires_at: Option<Timestamp>,

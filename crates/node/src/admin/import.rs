@@ -191,7 +191,7 @@ fn check_queue(import: &ImportSession, session: Option<StoredSession>) -> Result
     let sizes = import
         .queue
         .iter()
-        .map(|queued| u64::try_from(queued.message.size()).unwrap_or(u64::MAX));
+        .map(|queued| u64::try_from(queued.message.stored_bytes()).unwrap_or(u64::MAX));
     let limits = import.limits;
     check_limit(
         "limits.queue_max_messages",

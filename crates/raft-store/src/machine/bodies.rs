@@ -190,11 +190,14 @@ impl Bodies {
     fn begin(
         &mut self,
         message: &Message,
+        size_bytes: usize,
         expires_at: Option<Timestamp>,
         retained_version: Option<u64>,
         referrers: Referrers,
     ) -> NewBody {
-        let is_sole = referrers == Referrers::One && expires_at.is_none();
+        // A sole body has no index, so its size must follow from its content.
+        let is_sole =
+            referrers == Referrers::One && expires_at.is_none() && size_bytes == message.size();
         let skips = self.next >= self.marked_from && self.is_sole(self.next) != is_sole;
         let id = self.next.saturating_add(skips.into());
         self.next = id.saturating_add(1);
@@ -205,7 +208,11 @@ impl Bodies {
             expires_at,
             retained_version,
         });
-        let reference = stored.reference();
+        let reference = BodyRef {
+            id,
+            size_bytes: u32::try_from(size_bytes).unwrap_or(u32::MAX),
+            expires_at,
+        };
         let body = CachedBody {
             content: Some(Arc::clone(&stored)),
             references: 1,
@@ -456,8 +463,9 @@ impl Machine {
         retained_version: Option<u64>,
         referrers: Referrers,
     ) -> NewBody {
+        let size_bytes = self.measure().of(message);
         self.bodies
-            .begin(message, expires_at, retained_version, referrers)
+            .begin(message, size_bytes, expires_at, retained_version, referrers)
     }
 
     pub(super) fn finish_body(&mut self, body: &NewBody) {

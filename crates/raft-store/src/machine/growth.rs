@@ -26,7 +26,7 @@ impl Machine {
         in_flight > 0 || self.queue_len(client_id) > 0
     }
 
-    /// Returns the size in bytes of a topic's retained message, if it has one.
+    /// Returns the `Message::stored_bytes` of a topic's retained message, if it has one.
     #[must_use]
     pub fn retained_size(&self, topic: &TopicName) -> Option<u64> {
         self.retained.size_of(topic)

@@ -36,7 +36,7 @@ impl Machine {
             return Response::Refused(Refusal::StaleEpoch);
         }
         let clears = message.payload.is_empty();
-        if !clears && !self.retained.has_room(message, *limits) {
+        if !clears && !self.retained.has_room(message, *limits, self.measure()) {
             return Response::RetainedFull;
         }
         let version = self.next_version;
@@ -108,10 +108,10 @@ impl Machine {
         self.retained.len()
     }
 
-    /// Returns the total size (`Message::size`) of the retained messages.
+    /// Returns the bytes that the retained messages count toward their limit.
     #[must_use]
     pub fn retained_bytes(&self) -> u64 {
-        self.retained.bytes()
+        self.retained.bytes(self.measure())
     }
 
     /// Returns whether a live copy of a retained message can be tracked, or needs no tracking.

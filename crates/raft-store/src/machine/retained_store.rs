@@ -13,6 +13,7 @@ use session::StoredMessage;
 
 use super::bodies::overhead_bytes;
 use super::tables::{ReadError, Reader, Tables};
+use crate::machine::version::Measure;
 use crate::model::command::RetainedLimits;
 use crate::model::encoding::{decode_key, decode_record, encode_record, retained_key};
 use crate::model::state::{StateKey, StateRecord};
@@ -27,7 +28,10 @@ pub(super) struct RetainedMessages {
     topics: RetainedTree<Indexed>,
     /// Retained messages that expire, by time. Derived from `topics`.
     expiring: BTreeSet<(Timestamp, TopicName)>,
+    /// The total `Message::size`.
     bytes: u64,
+    /// The total `Message::stored_bytes`.
+    stored_bytes: u64,
     /// Contents by version.
     cached: BTreeMap<u64, Arc<StoredMessage>>,
     cached_bytes: u64,
@@ -40,8 +44,18 @@ pub(super) struct RetainedMessages {
 #[derive(Clone, Copy, Debug)]
 struct Indexed {
     version: u64,
-    size_bytes: u64,
+    size_bytes: u32,
+    stored_bytes: u32,
     expires_at: Option<Timestamp>,
+}
+
+impl Indexed {
+    fn bytes(self, measure: Measure) -> u64 {
+        match measure {
+            Measure::Size => self.size_bytes.into(),
+            Measure::StoredBytes => self.stored_bytes.into(),
+        }
+    }
 }
 
 /// One page of the retained messages that match a filter.
@@ -128,8 +142,8 @@ fn is_expired(expires_at: Option<Timestamp>, now: Timestamp) -> bool {
     expires_at.is_some_and(|at| at <= now)
 }
 
-fn size_bytes(message: &Message) -> u64 {
-    u64::try_from(message.size()).unwrap_or(u64::MAX)
+fn saturated(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 fn memory(stored: &StoredMessage) -> u64 {
@@ -163,13 +177,17 @@ impl RetainedMessages {
     pub(super) fn index(&mut self, message: &Message, version: u64, expires_at: Option<Timestamp>) {
         let indexed = Indexed {
             version,
-            size_bytes: size_bytes(message),
+            size_bytes: saturated(message.size()),
+            stored_bytes: saturated(message.stored_bytes()),
             expires_at,
         };
         if let Some(replaced) = self.topics.insert(&message.topic, indexed) {
             self.forget(&message.topic, replaced);
         }
-        self.bytes = self.bytes.saturating_add(indexed.size_bytes);
+        self.bytes = self.bytes.saturating_add(indexed.size_bytes.into());
+        self.stored_bytes = self
+            .stored_bytes
+            .saturating_add(indexed.stored_bytes.into());
         if let Some(expires_at) = expires_at {
             self.expiring.insert((expires_at, message.topic.detached()));
         }
@@ -183,7 +201,8 @@ impl RetainedMessages {
 
     /// Removes a replaced or deleted message from the byte count, the cache and the expiry index.
     fn forget(&mut self, topic: &TopicName, gone: Indexed) {
-        self.bytes = self.bytes.saturating_sub(gone.size_bytes);
+        self.bytes = self.bytes.saturating_sub(gone.size_bytes.into());
+        self.stored_bytes = self.stored_bytes.saturating_sub(gone.stored_bytes.into());
         if let Some(stored) = self.cached.remove(&gone.version) {
             self.cached_bytes = self.cached_bytes.saturating_sub(memory(&stored));
         }
@@ -192,9 +211,11 @@ impl RetainedMessages {
         }
     }
 
-    /// Returns the size of a topic's retained message.
+    /// Returns the `Message::stored_bytes` of a topic's retained message.
     pub(super) fn size_of(&self, topic: &TopicName) -> Option<u64> {
-        self.topics.get(topic).map(|indexed| indexed.size_bytes)
+        self.topics
+            .get(topic)
+            .map(|indexed| indexed.stored_bytes.into())
     }
 
     pub(super) fn version_of(&self, topic: &TopicName) -> Option<u64> {
@@ -202,13 +223,21 @@ impl RetainedMessages {
     }
 
     /// Returns whether a message is within the limits. A smaller replacement is always accepted.
-    pub(super) fn has_room(&self, message: &Message, limits: RetainedLimits) -> bool {
-        let replaced = self.size_of(&message.topic);
-        let before = replaced.unwrap_or(0);
+    pub(super) fn has_room(
+        &self,
+        message: &Message,
+        limits: RetainedLimits,
+        measure: Measure,
+    ) -> bool {
+        let replaced = self.topics.get(&message.topic);
+        let before = replaced.map_or(0, |indexed| indexed.bytes(measure));
         let count = u64::try_from(self.topics.len()).unwrap_or(u64::MAX);
         let has_place = replaced.is_some() || count < limits.messages_max;
-        let size = size_bytes(message);
-        let bytes = self.bytes.saturating_sub(before).saturating_add(size);
+        let size = u64::from(saturated(measure.of(message)));
+        let bytes = self
+            .bytes(measure)
+            .saturating_sub(before)
+            .saturating_add(size);
         has_place && (bytes <= limits.bytes_max || size < before)
     }
 
@@ -227,9 +256,12 @@ impl RetainedMessages {
         self.topics.len()
     }
 
-    /// Returns the total size (`Message::size`) of the retained messages.
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+    /// Returns the total of the retained messages.
+    pub(super) fn bytes(&self, measure: Measure) -> u64 {
+        match measure {
+            Measure::Size => self.bytes,
+            Measure::StoredBytes => self.stored_bytes,
+        }
     }
 
     /// Finds one page of the unexpired messages that match a filter.
@@ -253,7 +285,7 @@ impl RetainedMessages {
                     },
                 });
             }
-            bytes = bytes.saturating_add(indexed.size_bytes);
+            bytes = bytes.saturating_add(indexed.stored_bytes.into());
             if bytes >= max_bytes {
                 continue_after = Some(topic);
                 break;

@@ -4,6 +4,8 @@
 //! behavior therefore waits for `RaiseVersion`, which older binaries refuse to read. Every replica
 //! uses the new behavior from that entry on, and none does before it.
 
+use codec::Message;
+
 use super::Machine;
 use crate::model::batch::batches_in_flight_max;
 use crate::model::command::Response;
@@ -13,7 +15,34 @@ use crate::model::state::{StateKey, StateRecord};
 /// The version of the first release, which applies until an entry raises it.
 const FIRST: u32 = 3;
 
+/// What a queued or retained message counts toward the limits on bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Measure {
+    /// `Message::size`, below cluster version 9.
+    Size,
+    /// `Message::stored_bytes`.
+    StoredBytes,
+}
+
+impl Measure {
+    pub(super) fn of(self, message: &Message) -> usize {
+        match self {
+            Self::Size => message.size(),
+            Self::StoredBytes => message.stored_bytes(),
+        }
+    }
+}
+
 impl Machine {
+    /// Returns how messages are measured at this cluster version.
+    pub(super) fn measure(&self) -> Measure {
+        if self.has(Feature::StoredBytes) {
+            Measure::StoredBytes
+        } else {
+            Measure::Size
+        }
+    }
+
     /// Returns the newest batch format that every member is known to read.
     #[must_use]
     pub fn cluster_version(&self) -> u32 {

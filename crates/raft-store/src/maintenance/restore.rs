@@ -28,7 +28,7 @@ use crate::replica::snapshot::incoming::Reception;
 use crate::replica::{OnApplied, Replica};
 use crate::storage::config_error::ConfigError;
 use crate::storage::db::{LogBatch, LogDb};
-use crate::storage::entry::{EncodedBatch, Proposal, entry_to_wire};
+use crate::storage::entry::{EncodedBatch, Proposal, entry_to_wire, tables_format};
 use crate::storage::error::StoreError;
 use crate::storage::history::{History, Origin};
 use crate::storage::type_config::{Entry, LeaderId, LogId, Membership, PeerAddress, Vote};
@@ -81,7 +81,10 @@ fn fill(opened: &Opened, backup: impl Read) -> Result<(), BackupError> {
         let (_, replica) = replica.ok_or(BackupDamage::UnexpectedShard(shard))?;
         match (part, &mut reception) {
             (Part::Head(head), reception) => {
-                *reception = Some(Reception::begin(replica, backup::read_head(head)?)?);
+                let mut head = backup::read_head(head)?;
+                // A restored cluster starts at the newest version.
+                head.format = tables_format(BATCH_FORMAT);
+                *reception = Some(Reception::begin(replica, head)?);
             }
             (Part::Chunk(chunk), Some(reception)) => reception.add(&chunk)?,
             (Part::End(end), reception) => {

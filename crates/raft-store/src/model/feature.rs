@@ -51,6 +51,9 @@ pub enum Feature {
     GroupQueues,
     /// `DeclareSink`, purges that name an epoch, and stamped messages.
     Sinks,
+    /// Queued and retained messages count as their `Message::stored_bytes`, so that empty User Properties
+    /// are not free.
+    StoredBytes,
 }
 
 impl Feature {
@@ -79,6 +82,7 @@ impl Feature {
             | Self::BridgeMarkHashes
             | Self::GroupQueues
             | Self::Sinks => 8,
+            Self::StoredBytes => 9,
         }
     }
 

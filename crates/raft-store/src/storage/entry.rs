@@ -31,6 +31,8 @@ pub const FORMAT: u32 = 1;
 const TABLES_FORMAT_7: u32 = 2;
 /// Likewise, from cluster version 8 on.
 const TABLES_FORMAT_8: u32 = 3;
+/// From cluster version 9 on, tables may also have packed rows.
+pub(crate) const TABLES_FORMAT_9: u32 = 4;
 
 /// An entry or record cannot be decoded by this version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -395,13 +397,14 @@ pub(crate) fn tables_format(cluster_version: u32) -> u32 {
     match cluster_version {
         ..7 => FORMAT,
         7 => TABLES_FORMAT_7,
-        8.. => TABLES_FORMAT_8,
+        8 => TABLES_FORMAT_8,
+        9.. => TABLES_FORMAT_9,
     }
 }
 
 /// Checks the format of state tables or of a snapshot.
 pub(crate) fn check_tables_format(found: u32) -> Result<(), EntryError> {
-    if matches!(found, TABLES_FORMAT_7 | TABLES_FORMAT_8) {
+    if matches!(found, TABLES_FORMAT_7 | TABLES_FORMAT_8 | TABLES_FORMAT_9) {
         Ok(())
     } else {
         check_format(found)

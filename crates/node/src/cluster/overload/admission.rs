@@ -281,7 +281,7 @@ impl Broker {
         if message.retain {
             let shard = self.shard_of_topic(&message.topic);
             let before = self.query(shard, |machine| machine.retained_size(&message.topic));
-            let size = u64::try_from(message.size()).unwrap_or(u64::MAX);
+            let size = u64::try_from(message.stored_bytes()).unwrap_or(u64::MAX);
             let clears = message.payload.is_empty();
             if clears && before.is_some() {
                 return Ok(());
@@ -319,7 +319,7 @@ impl Broker {
                 machine.has_backlog(client_id)
             })
         };
-        let size = u64::try_from(will.size()).unwrap_or(u64::MAX);
+        let size = u64::try_from(will.stored_bytes()).unwrap_or(u64::MAX);
         if size <= SMALL_WILL_BYTES
             || !self.disk.is_exhausted()
             || client_id.is_some_and(has_backlog)
@@ -343,7 +343,7 @@ impl Broker {
         };
         let shard = self.shard_of_topic(&will.topic);
         let before = self.query(shard, |machine| machine.retained_size(&will.topic));
-        let size = u64::try_from(will.size()).unwrap_or(u64::MAX);
+        let size = u64::try_from(will.stored_bytes()).unwrap_or(u64::MAX);
         let replaces = before.is_some_and(|before| size <= before.saturating_add(SMALL_WILL_BYTES));
         if replaces || will.payload.is_empty() {
             return Ok(());

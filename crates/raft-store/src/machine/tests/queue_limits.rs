@@ -120,3 +120,20 @@ fn a_queue_that_fits_the_disk_share_again_forgets_its_earlier_size() {
     set_share(&mut tested, 5_000);
     assert_eq!(publish(&mut tested, 1, 1_000), 24_010);
 }
+
+#[test]
+fn empty_user_properties_count_from_version_9() {
+    let mut tested = Tested::paged(4, 20);
+    queue(&mut tested, 0, None);
+    for (version, bytes) in [(8, 2), (9, 2 + 500)] {
+        tested.answer(&Command::RaiseVersion { version });
+        let mut padded = message("t", &version.to_string(), Qos::AtLeastOnce);
+        padded.properties.user_properties = vec![Default::default(); 100];
+        tested.publish(padded, None);
+        tested.restart();
+        assert_eq!(tested.machine.tally(None, 9).0.queued_bytes, bytes);
+    }
+    tested.machine.verify().unwrap();
+    assert_eq!(drain(&mut tested), ["8", "9"]);
+    assert_eq!(tested.machine.tally(None, 9).0.queued_bytes, 0);
+}

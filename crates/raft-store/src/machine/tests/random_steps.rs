@@ -267,6 +267,8 @@ impl Run {
         self.published.push(action.clone());
         let mut message = message(TOPICS[topic], &number.to_string(), Qos::AtLeastOnce);
         message.properties.message_expiry_interval = expires.then_some(1);
+        // From version 9, some messages count as more than their size.
+        message.properties.user_properties = vec![Default::default(); number % 3];
         self.submit(&Command::Publish(command::Publish {
             client_id: client(&format!("p{publisher}")),
             epoch: Epoch(1),
@@ -277,7 +279,7 @@ impl Run {
 
     /// Applies the first round of a search for expired messages.
     fn expire(&mut self) {
-        self.submit(&Command::RaiseVersion { version: 8 });
+        self.submit(&Command::RaiseVersion { version: 9 });
         let (scan, now) = (
             &mut crate::machine::ExpiryScan::default(),
             self.paging.now(),

@@ -459,3 +459,29 @@ fn below_cluster_version_7_a_read_that_tracks_too_many_topics_refuses_live_messa
     let (_, live) = exceed_tracked_topics(&mut Tested::paged(256, 8192));
     assert_eq!(live, TRACKED);
 }
+
+#[test]
+fn empty_user_properties_count_from_version_9() {
+    let mut tested = Tested::paged(4, 20);
+    let set_padded = |tested: &mut Tested, topic: &str| {
+        let mut message = message(topic, "v", Qos::AtLeastOnce);
+        message.properties.user_properties = vec![Default::default(); 12];
+        tested.answer(&Command::SetRetained(command::SetRetained {
+            client_id: client("p"),
+            epoch: None,
+            message,
+            limits: LIMITS,
+        }))
+    };
+    tested.answer(&Command::RaiseVersion { version: 8 });
+    for topic in ["a", "b"] {
+        assert_ne!(set_padded(&mut tested, topic), Response::RetainedFull);
+    }
+    assert_eq!(tested.machine.retained_bytes(), 4);
+    tested.answer(&Command::RaiseVersion { version: 9 });
+    tested.restart();
+    assert_eq!(tested.machine.retained_bytes(), 120);
+    assert_eq!(set_padded(&mut tested, "c"), Response::RetainedFull);
+    set(&mut tested, "a", "smaller");
+    assert_eq!(tested.machine.retained_bytes(), 68);
+}

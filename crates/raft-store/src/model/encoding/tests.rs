@@ -332,10 +332,10 @@ fn queue_limits_and_message_expiry_need_format_7() {
 }
 
 #[test]
-fn raising_the_version_to_8_needs_format_8_in_any_batch() {
+fn raising_the_version_to_9_needs_format_9_in_any_batch() {
     let client_id = ClientId::new("c").unwrap();
     let commands = [
-        Command::RaiseVersion { version: 8 },
+        Command::RaiseVersion { version: 9 },
         Command::ExpireMessages { client_id, from: 1 },
     ];
     for count in 1..=commands.len() {
@@ -346,9 +346,9 @@ fn raising_the_version_to_8_needs_format_8_in_any_batch() {
             commands: commands[..count].iter().map(encode_command).collect(),
         };
         let encoded: proto::Batch = super::from_bytes("Batch", encode_batch(&batch)).unwrap();
-        assert_eq!(encoded.format, 8);
+        assert_eq!(encoded.format, 9);
     }
-    assert_eq!(BATCH_FORMAT, 8);
+    assert_eq!(BATCH_FORMAT, 9);
 }
 
 /// What the first release wrote, and still writes while there are nodes of it in the cluster.

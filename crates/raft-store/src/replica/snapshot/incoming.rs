@@ -340,7 +340,7 @@ impl Reception {
         let FillingSlot {
             db, shard, slot, ..
         } = &self.slot;
-        let filled = db.fill(*shard, *slot, rows.into_iter());
+        let filled = db.fill(*shard, *slot, self.head.format, rows.into_iter());
         filled.map_err(|error| self.slot.write_error(error))
     }
 

@@ -14,11 +14,36 @@ use std::ops::ControlFlow;
 
 use rocksdb::{DB, ReadOptions, WriteBatch};
 
-use crate::model::encoding::{Change, split_long_name};
+use crate::model::encoding::{Change, Changes, split_long_name};
+use crate::storage::entry::TABLES_FORMAT_9;
 
-/// Rows are packed once the copies of their prefix would exceed this size. Fewer rows stay separate,
-/// because releases up to 0.2.0 cannot read a packed row after a rollback.
+/// Rows are packed while the copies of their prefix would exceed this size. Fewer rows stay separate,
+/// so that a change rewrites only its own row.
 const REPEATED_BYTES_MAX: usize = 4 << 20;
+/// The copies of names that one write may hold. A write takes about three times its size in memory.
+const WRITE_BYTES_MAX: usize = 128 << 20;
+
+/// Whether a write may pack rows that are separate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Packing {
+    Allowed,
+    /// The node may be rolled back to a release that cannot read a packed row.
+    Avoided,
+}
+
+impl Packing {
+    /// Decides for one write to tables of `format`. Below cluster version 9, only a write that would
+    /// otherwise exhaust the memory packs rows: its entries are committed, and return at each start.
+    pub(super) fn of(format: u32, changes: &Changes) -> Self {
+        let names = changes.by_long_name.iter();
+        let copies = names.map(|(prefix, rows)| prefix.len().saturating_mul(rows.len()));
+        if format >= TABLES_FORMAT_9 || copies.fold(0, usize::saturating_add) > WRITE_BYTES_MAX {
+            Self::Allowed
+        } else {
+            Self::Avoided
+        }
+    }
+}
 
 /// Values by the rest of their keys.
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -50,8 +75,19 @@ pub(super) fn stage(
     db: &DB,
     prefix: &[u8],
     changes: Vec<Change>,
+    packing: Packing,
     batch: &mut WriteBatch,
 ) -> Result<(), rocksdb::Error> {
+    if packing == Packing::Avoided && db.get_pinned(prefix)?.is_none() {
+        for (rest, value) in changes {
+            let key = [prefix, &rest].concat();
+            match value {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
+            }
+        }
+        return Ok(());
+    }
     let (before, was_packed) = read(db, prefix)?;
     let mut after = before.clone();
     for (rest, value) in changes {
@@ -60,18 +96,19 @@ pub(super) fn stage(
             None => after.remove(&rest),
         };
     }
-    let repeated_bytes = prefix.len().saturating_mul(before.len().max(after.len()));
-    if !was_packed && repeated_bytes <= REPEATED_BYTES_MAX {
+    let are_many = |rows: &Rows| prefix.len().saturating_mul(rows.len()) > REPEATED_BYTES_MAX;
+    if !was_packed && !are_many(&before) && !are_many(&after) {
         stage_separately(prefix, &before, &after, batch);
         return Ok(());
     }
     if !was_packed && !before.is_empty() {
         batch.delete_range(prefix.to_vec(), end_of(prefix));
     }
-    if after.is_empty() {
-        batch.delete(prefix);
-    } else {
+    if are_many(&after) {
         batch.put(prefix, pack(&after));
+    } else {
+        batch.delete(prefix);
+        stage_separately(prefix, &Rows::new(), &after, batch);
     }
     Ok(())
 }
@@ -150,8 +187,9 @@ mod tests {
     use rocksdb::IteratorMode;
 
     use super::*;
-    use crate::model::encoding::{Changes, encode_key};
+    use crate::model::encoding::encode_key;
     use crate::model::state::StateKey;
+    use crate::storage::entry::tables_format;
 
     const NAME_BYTES: usize = 60_000;
     /// The most rows of such a name that stay separate.
@@ -160,6 +198,7 @@ mod tests {
     /// A database, and a map with the rows that it must yield.
     struct Tested {
         db: DB,
+        cluster_version: u32,
         model: Rows,
         _directory: tempfile::TempDir,
     }
@@ -175,6 +214,7 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             Self {
                 db: DB::open_default(directory.path()).unwrap(),
+                cluster_version: 9,
                 model: Rows::new(),
                 _directory: directory,
             }
@@ -196,8 +236,9 @@ mod tests {
                 };
             }
             let mut batch = WriteBatch::default();
+            let packing = Packing::of(tables_format(self.cluster_version), &changes);
             for (prefix, rows) in changes.by_long_name {
-                stage(&self.db, &prefix, rows, &mut batch).unwrap();
+                stage(&self.db, &prefix, rows, packing, &mut batch).unwrap();
             }
             let bytes = batch.size_in_bytes();
             self.db.write(batch).unwrap();
@@ -235,9 +276,24 @@ mod tests {
         assert_eq!(tested.stored_rows(), 4 + 1);
         assert!(tested.save('b', 5..500, Some(3)) < 2 * NAME_BYTES);
         tested.save('b', 1..499, None);
+        assert_eq!(tested.stored_rows(), 4 + 2);
         tested.save('a', 0..1, None);
         tested.save('b', 0..500, None);
         assert_eq!(tested.stored_rows(), 3);
+    }
+
+    #[test]
+    fn below_version_9_only_a_write_that_would_exhaust_the_memory_packs_rows() {
+        let mut tested = Tested::new();
+        tested.cluster_version = 8;
+        tested.save('a', 0..200, Some(1));
+        assert_eq!(tested.stored_rows(), 200);
+        let too_many = (WRITE_BYTES_MAX / NAME_BYTES + 1) as u64;
+        assert!(tested.save('b', 0..too_many, Some(1)) < 3 * NAME_BYTES);
+        tested.save('b', 0..1, Some(2));
+        assert_eq!(tested.stored_rows(), 200 + 1);
+        tested.save('b', 2..too_many, None);
+        assert_eq!(tested.stored_rows(), 200 + 2);
     }
 
     #[test]
@@ -247,7 +303,7 @@ mod tests {
             tested.db.put(key('a', position), [1]).unwrap();
             tested.model.insert(key('a', position), vec![1]);
         }
-        assert!(tested.save('a', 1..200, None) < 4 * NAME_BYTES);
+        assert!(tested.save('a', 1..200, None) < 5 * NAME_BYTES);
     }
 
     #[test]
