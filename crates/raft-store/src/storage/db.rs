@@ -39,8 +39,8 @@ use crate::storage::error::{StoreError, is_damage};
 
 mod damage;
 mod log;
-mod read_only;
 mod packed;
+mod read_only;
 mod state;
 
 pub(crate) use log::LogBatch;

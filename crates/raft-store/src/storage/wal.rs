@@ -123,7 +123,10 @@ fn read_start(directory: &Path) -> io::Result<u64> {
             .trim()
             .parse()
             .map_err(|error| {
-                let problem = format!("the file {START_FILE} does not contain a number ({error})");
+                let problem = format!(
+                    "the file {START_FILE} does not contain a number ({error}); it has no data, so \
+                     as an exception to the following, delete it if it is the only damage"
+                );
                 io::Error::new(io::ErrorKind::InvalidData, problem)
             }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
