@@ -63,10 +63,20 @@ impl Acl {
         wide_subscriptions: WideSubscriptions,
     ) -> Self {
         Self {
-            audiences: Audiences::new(&rules),
+            audiences: Audiences::new(&rules, None),
             rules,
             default,
             wide_subscriptions,
+        }
+    }
+
+    /// Returns an ACL with these settings and other rules. The two share what has not changed.
+    pub(crate) fn with_rules(&self, rules: Vec<AclRule>) -> Self {
+        Self {
+            audiences: Audiences::new(&rules, Some(self)),
+            rules,
+            default: self.default,
+            wide_subscriptions: self.wide_subscriptions,
         }
     }
 

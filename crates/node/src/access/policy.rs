@@ -156,7 +156,7 @@ impl AccessPolicy {
     /// Returns the ACL that this node has if the cluster stores these rules.
     pub(crate) fn acl_with(&self, stored: Vec<AclRule>) -> Acl {
         let rules = self.configured.iter().cloned().chain(stored).collect();
-        Acl::new(rules, self.acl.default, self.acl.wide_subscriptions)
+        self.acl.with_rules(rules)
     }
 
     /// Returns the `[[acl]]` rules.

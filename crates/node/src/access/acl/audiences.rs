@@ -1,16 +1,21 @@
 //! The rules of an ACL by their `who`, so that a login finds its rules without reading the others.
+//!
+//! An ACL shares the audiences that have not changed with the ACL that it replaces. Appending a rule
+//! therefore indexes only the rules with the same `who`.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::list::{Effect, Matching, Position, Rule, RuleList};
-use super::{Subject, has_placeholder};
+use super::{Acl, Subject, has_placeholder};
 use crate::base::pattern::matches_pattern;
 use crate::config::{AclRule, QosSet, Who};
 
 /// The rules for one value of `who`.
 #[derive(Debug)]
 pub(super) struct Audience {
+    /// The index of each rule in the ACL.
+    indexes: Box<[usize]>,
     /// The filters without `%u` and `%c`, which all clients share.
     pub(super) shared: Vec<Arc<RuleList>>,
     /// The other filters, before their substitution.
@@ -20,23 +25,26 @@ pub(super) struct Audience {
 /// All audiences of an ACL.
 #[derive(Debug, Default)]
 pub(super) struct Audiences {
-    everyone: Option<Audience>,
-    anonymous: Option<Audience>,
+    everyone: Option<Arc<Audience>>,
+    anonymous: Option<Arc<Audience>>,
     users: Patterns,
     clients: Patterns,
-    groups: HashMap<String, Audience>,
+    groups: HashMap<String, Arc<Audience>>,
 }
 
 /// Audiences that are selected by a pattern. A name is compared only with the patterns whose text
 /// before the first `*` it starts with.
 #[derive(Debug, Default)]
 struct Patterns {
-    by_prefix: HashMap<String, Vec<(String, Audience)>>,
+    /// The patterns of each prefix are sorted.
+    by_prefix: HashMap<String, Vec<(String, Arc<Audience>)>>,
     prefix_lengths: BTreeSet<usize>,
 }
 
 impl Audiences {
-    pub(super) fn new(rules: &[AclRule]) -> Self {
+    /// Indexes `rules`, and reuses the audiences of `previous` that have the same rules at the same
+    /// positions.
+    pub(super) fn new(rules: &[AclRule], previous: Option<&Acl>) -> Self {
         let mut by_who: HashMap<&Who, Vec<(usize, &AclRule)>> = HashMap::new();
         for (index, rule) in rules.iter().enumerate() {
             by_who.entry(&rule.who).or_default().push((index, rule));
@@ -46,7 +54,10 @@ impl Audiences {
             let Some(rules) = by_who.remove(who) else {
                 continue;
             };
-            let audience = Audience::new(&rules);
+            let audience = match previous.and_then(|acl| unchanged_audience(acl, who, &rules)) {
+                Some(unchanged) => Arc::clone(unchanged),
+                None => Arc::new(Audience::new(&rules)),
+            };
             match who {
                 Who::All => audiences.everyone = Some(audience),
                 Who::Anonymous => audiences.anonymous = Some(audience),
@@ -59,7 +70,7 @@ impl Audiences {
     }
 
     /// Returns each audience that a client belongs to, once.
-    pub(super) fn of(&self, subject: Subject<'_>) -> Vec<&Audience> {
+    pub(super) fn of(&self, subject: Subject<'_>) -> Vec<&Arc<Audience>> {
         let mut found = Vec::from_iter(&self.everyone);
         match subject.user {
             Some(user) => found.extend(self.users.matching(user)),
@@ -70,6 +81,31 @@ impl Audiences {
         found.extend(groups.into_iter().filter_map(|name| self.groups.get(name)));
         found
     }
+
+    fn get(&self, who: &Who) -> Option<&Arc<Audience>> {
+        match who {
+            Who::All => self.everyone.as_ref(),
+            Who::Anonymous => self.anonymous.as_ref(),
+            Who::User(pattern) => self.users.get(pattern),
+            Who::Client(pattern) => self.clients.get(pattern),
+            Who::Group(name) => self.groups.get(name),
+        }
+    }
+}
+
+/// Returns the audience that `acl` has for `who`, if it was built from exactly these rules.
+fn unchanged_audience<'a>(
+    acl: &'a Acl,
+    who: &Who,
+    rules: &[(usize, &AclRule)],
+) -> Option<&'a Arc<Audience>> {
+    let audience = acl.audiences.get(who)?;
+    let before = audience
+        .indexes
+        .iter()
+        .map(|index| (*index, acl.rules.get(*index)));
+    let after = rules.iter().map(|(index, rule)| (*index, Some(*rule)));
+    before.eq(after).then_some(audience)
 }
 
 impl Audience {
@@ -100,6 +136,7 @@ impl Audience {
             }
         }
         Self {
+            indexes: rules.iter().map(|(index, _)| *index).collect(),
             shared: RuleList::group(shared),
             templates,
         }
@@ -107,19 +144,60 @@ impl Audience {
 }
 
 impl Patterns {
-    fn insert(&mut self, pattern: &str, audience: Audience) {
-        let prefix = pattern.split('*').next().unwrap_or_default();
+    fn insert(&mut self, pattern: &str, audience: Arc<Audience>) {
+        let prefix = fixed_prefix(pattern);
         self.prefix_lengths.insert(prefix.len());
         let same_prefix = self.by_prefix.entry(prefix.to_owned()).or_default();
-        same_prefix.push((pattern.to_owned(), audience));
+        let place = same_prefix.partition_point(|(known, _)| known.as_str() < pattern);
+        same_prefix.insert(place, (pattern.to_owned(), audience));
     }
 
-    fn matching(&self, name: &str) -> Vec<&Audience> {
+    fn get(&self, pattern: &str) -> Option<&Arc<Audience>> {
+        let same_prefix = self.by_prefix.get(fixed_prefix(pattern))?;
+        let found = same_prefix.binary_search_by(|(known, _)| known.as_str().cmp(pattern));
+        same_prefix.get(found.ok()?).map(|(_, audience)| audience)
+    }
+
+    fn matching(&self, name: &str) -> Vec<&Arc<Audience>> {
         let lengths = self.prefix_lengths.range(..=name.len());
         let candidates = lengths.filter_map(|length| self.by_prefix.get(name.get(..*length)?));
         let matching = candidates
             .flatten()
             .filter(|(pattern, _)| matches_pattern(pattern, name));
         matching.map(|(_, audience)| audience).collect()
+    }
+}
+
+/// Returns the text before the first `*`.
+fn fixed_prefix(pattern: &str) -> &str {
+    pattern.split('*').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::access::acl::tests::rule;
+    use crate::config::Permission;
+
+    #[test]
+    fn an_audience_is_reused_only_if_its_rules_and_their_positions_are_unchanged() {
+        let user = |name: &str| Who::User(name.to_owned());
+        let allow = |name, topic| rule(Permission::Allow, user(name), "p", &[topic]);
+        let before = Acl::of(vec![allow("a", "1"), allow("b", "2"), allow("c", "3")]);
+        let reused = |rules: &[AclRule]| {
+            let after = Audiences::new(rules, Some(&before));
+            ["a", "b", "c"].map(|name| {
+                let both = after
+                    .get(&user(name))
+                    .zip(before.audiences.get(&user(name)));
+                both.is_some_and(|(after, before)| Arc::ptr_eq(after, before))
+            })
+        };
+        let appended = [before.rules(), &[allow("b", "4")]].concat();
+        assert_eq!(reused(&appended), [true, false, true]);
+        let edited = [allow("a", "x"), allow("b", "2"), allow("c", "3")];
+        assert_eq!(reused(&edited), [false, true, true]);
+        let moved = [allow("a", "1"), allow("c", "3")];
+        assert_eq!(reused(&moved), [true, false, false]);
     }
 }

@@ -1,5 +1,7 @@
 //! Finds ACL rules that are valid, but probably do less than their author meant.
 
+use std::cell::LazyCell;
+
 use router::{FilterIndex, Relation};
 
 use super::{AclRule, Permission, Who};
@@ -8,7 +10,8 @@ use crate::config::value::quote;
 
 /// Returns the warnings about `rules`, which are evaluated after `earlier`.
 pub(crate) fn rule_warnings(earlier: &[AclRule], rules: &[AclRule]) -> Vec<String> {
-    let allowed = Allowed::new(earlier.iter().chain(rules));
+    // Only deny rules need the index.
+    let allowed = LazyCell::new(|| Allowed::new(earlier.iter().chain(rules)));
     let mut warnings = Vec::new();
     for (position, rule) in (earlier.len()..).zip(rules) {
         warnings.extend(topic_warnings(&rule.topics));
