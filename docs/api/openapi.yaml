@@ -3469,7 +3469,7 @@ components:
           items:
             $ref: '#/components/schemas/GroupMember'
         stalled_subscribers:
-          description: Up to ten of the node's clients that have a backlog and a free window, but have received nothing for 10 s.
+          description: Up to ten of the node's clients that have a backlog but have received nothing for 10 s, although their window is free or their input is paused.
           type: array
           items:
             type: string
@@ -4093,7 +4093,7 @@ components:
             - `acknowledgements_stalled`: the node's readiness check `progress` fails.
             - `certificate_expires`: a warning within 14 days of expiry, and critical within 2.
             - `crl_expires`: a warning in the last quarter of a CRL's lifetime, at most 14 days ahead, and critical for the last seventh of that period.
-            - `delivery_stalled`: `detail` names a client that has a backlog and a free window, but receives nothing.
+            - `delivery_stalled`: `detail` names a client that has a backlog but receives nothing, although its window is free or its input is paused.
             - `history_conflict`: the node's data directory holds a different history.
             - `messages_lost`: `detail` names the client.
             - `node_idle`: the node does not participate in the cluster.

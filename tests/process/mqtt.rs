@@ -4,6 +4,7 @@ mod early_disconnect;
 mod expiry;
 mod former_wills;
 mod group_queues;
+mod input;
 mod packet_order;
 mod rejected_packets;
 mod retained;

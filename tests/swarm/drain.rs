@@ -1,5 +1,6 @@
 //! The second rule of a round: once the faults have healed and the consumers read, every backlog
-//! reaches zero without a reconnect, and every node acknowledges an unrelated publish.
+//! reaches zero without a reconnect, and every node acknowledges an unrelated publish. Every application
+//! has its responses and messages, or else has vanished and had its will published.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use testkit::link::Link;
 use testkit::{Cluster, ConnectOptions, NodeId, let_pass};
 use tokio::time::Instant;
 
+use crate::application;
 use crate::messages::{marker_topic, publish};
 use crate::operator::{backlog, counters};
 use crate::stage::Stage;
@@ -46,7 +48,13 @@ pub(crate) async fn settle(
         if found.is_empty() {
             found.extend(send_markers(stage).await);
         }
-        let now = stage.ledger.borrow().acknowledged() + stage.ledger.borrow().received();
+        let packets: usize = stage
+            .applications
+            .borrow()
+            .iter()
+            .map(|it| it.packets)
+            .sum();
+        let now = stage.ledger.borrow().acknowledged() + stage.ledger.borrow().received() + packets;
         if std::mem::replace(&mut progress, now) != now {
             moved = Instant::now();
         }
@@ -101,6 +109,9 @@ async fn stuck(stage: &Stage) -> Vec<Violation> {
                 ),
             );
         }
+    }
+    for text in application::unfinished(stage).await {
+        add(None, text);
     }
     for node in 1..=3 {
         if !is_acknowledged(stage, node, "unrelated", Qos::AtLeastOnce).await {

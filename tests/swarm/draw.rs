@@ -9,8 +9,8 @@ use codec::{ProtocolVersion, Qos};
 use testkit::{NodeId, Random, VERSIONS};
 
 use crate::workload::{
-    Consumer, Denial, Departure, Exit, Fault, FaultKind, Kind, Limit, Pace, Recipient, Resumption,
-    Settings, Sizes, Stream, Visit, Workload,
+    Application, Consumer, Denial, Departure, Exit, Fate, Fault, FaultKind, Handler, Kind, Limit,
+    Pace, Recipient, Resumption, Settings, Sizes, Stream, Visit, Workload,
 };
 
 const MIB: usize = 1 << 20;
@@ -29,7 +29,7 @@ const BOUNDS: [(&str, [usize; 3]); 12] = [
     ("peer_queue_bytes", [2_000, 200_000, 16 * MIB]),
     ("group_held_messages", [4, 60, 65_536]),
     ("group_held_bytes", [4_000, 400_000, 16 * MIB]),
-    ("read_ahead_bytes", [100, 10_000, 8 * MIB]),
+    ("replay_page_messages", [1, 5, 64]),
     ("broadcast_recipients", [1, 2, 256]),
 ];
 
@@ -97,12 +97,15 @@ pub(crate) fn workload(seed: u64) -> Workload {
             recipients.push(draw.recipient((index, stream), &habits, &features));
         }
     }
+    let applications = draw.one_of(&[0, 2, 4]);
+    let applications = Vec::from_iter((0..applications).map(|_| draw.application(&settings)));
     Workload {
         seed,
         length: draw.length,
         settings,
         streams,
         recipients,
+        applications,
         faults,
     }
 }
@@ -332,6 +335,41 @@ impl Draw {
                     after_messages: self.below(stream.count / 2),
                 },
             },
+        }
+    }
+
+    fn application(&mut self, settings: &Settings) -> Application {
+        let backlog = match settings.limit {
+            // Nearly full, and nothing is dropped.
+            Some(Limit::Messages(messages)) => messages * 19 / 20,
+            Some(Limit::Bytes(_) | Limit::DiskShare(_)) | None => self.one_of(&[0, 80, 180]),
+        };
+        Application {
+            at: self.up_to(self.length / 2),
+            node: self.node(),
+            version: self.one_of(&[
+                ProtocolVersion::V5,
+                ProtocolVersion::V5,
+                ProtocolVersion::V311,
+            ]),
+            is_persistent: self.percent(60),
+            window: self.one_of(&[1, 10, 100]),
+            backlog,
+            opening: self.one_of(&[0, 70, 300]),
+            has_retained_state: self.percent(50),
+            handler: self.one_of(&[
+                Handler::Nothing,
+                Handler::Subscribes,
+                Handler::SubscribesAndUnsubscribes,
+                Handler::Publishes,
+            ]),
+            fate: self.one_of(&[
+                Fate::Stays,
+                Fate::Stays,
+                Fate::Stays,
+                Fate::ClosesItsSocket,
+                Fate::FallsSilent,
+            ]),
         }
     }
 

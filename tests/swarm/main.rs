@@ -11,6 +11,7 @@
     reason = "tests fail by panicking, and whatever they do not expect is a failure"
 )]
 
+mod application;
 mod balance;
 mod consumer;
 mod drain;

@@ -13,7 +13,7 @@ use crate::balance::PACKET_BYTES_MAX;
 use crate::stage::{Phase, Stage};
 use crate::verdict::Violation;
 use crate::workload::{FaultKind, Limit, Workload};
-use crate::{consumer, drain, faults, operator, publisher};
+use crate::{application, consumer, drain, faults, operator, publisher};
 
 /// Limits each phase before the drain.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -146,6 +146,9 @@ fn start_clients(stage: &Rc<Stage>) -> JoinSet<()> {
         for consumer in 0..recipient.consumers.len() {
             clients.spawn_local(consumer::consume(Rc::clone(stage), index, consumer));
         }
+    }
+    for index in 0..stage.workload.applications.len() {
+        clients.spawn_local(application::run(Rc::clone(stage), index));
     }
     clients
 }

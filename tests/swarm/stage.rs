@@ -8,6 +8,7 @@ use testkit::link::TICK;
 use testkit::{Cluster, NodeId, let_pass};
 use tokio::time::Instant;
 
+use crate::application::Standing;
 use crate::ledger::{Account, Ledger};
 use crate::workload::Workload;
 
@@ -29,10 +30,11 @@ pub(crate) struct Stage {
     pub(crate) workload: Workload,
     pub(crate) ledger: RefCell<Ledger>,
     pub(crate) phase: Cell<Phase>,
-    /// The consumers that have yet to subscribe before the backlogs are published.
+    /// The consumers and applications that must finish their setup before the backlogs are published.
     pub(crate) preparing: Cell<usize>,
     /// The handshakes that each publisher has not finished.
     pub(crate) unfinished: RefCell<Vec<usize>>,
+    pub(crate) applications: RefCell<Vec<Standing>>,
     started: Instant,
     /// The MQTT and admin address of each node.
     addresses: Vec<(SocketAddr, SocketAddr)>,
@@ -44,16 +46,13 @@ impl Stage {
             .ids()
             .into_iter()
             .map(|node| (cluster.mqtt(node), cluster.admin(node)));
+        let consumers = workload.recipients.iter().map(|it| it.consumers.len());
+        let applications = workload.applications.len();
         Self {
             ledger: RefCell::new(Ledger::new(&workload)),
             phase: Cell::new(Phase::Setup),
-            preparing: Cell::new(
-                workload
-                    .recipients
-                    .iter()
-                    .map(|it| it.consumers.len())
-                    .sum(),
-            ),
+            preparing: Cell::new(consumers.sum::<usize>() + applications),
+            applications: RefCell::new(vec![Standing::default(); applications]),
             unfinished: RefCell::new(vec![0; workload.streams.len()]),
             workload,
             started: Instant::now(),

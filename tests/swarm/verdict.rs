@@ -27,7 +27,7 @@ pub(crate) enum Rule {
     Closed,
     /// The broker rejected or disconnected a publisher without a cause.
     Refused,
-    /// A backlog did not drain, or a publish was not acknowledged.
+    /// A backlog did not drain, a request got no response, or a will was not published.
     Stuck,
 }
 

@@ -14,6 +14,7 @@ pub(crate) struct Workload {
     pub(crate) settings: Settings,
     pub(crate) streams: Vec<Stream>,
     pub(crate) recipients: Vec<Recipient>,
+    pub(crate) applications: Vec<Application>,
     pub(crate) faults: Vec<Fault>,
 }
 
@@ -171,6 +172,44 @@ pub(crate) enum Departure {
     Unsubscribes,
 }
 
+/// A client that acts on what it receives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Application {
+    /// When it first connects.
+    pub(crate) at: Duration,
+    pub(crate) node: NodeId,
+    pub(crate) version: ProtocolVersion,
+    pub(crate) is_persistent: bool,
+    /// Receive Maximum, which 3.1.1 lacks.
+    pub(crate) window: u16,
+    /// The messages that await its first connection.
+    pub(crate) backlog: usize,
+    /// The SUBSCRIBE packets that each connection starts with. A PUBLISH follows them.
+    pub(crate) opening: usize,
+    /// Whether some of its subscriptions match a retained message.
+    pub(crate) has_retained_state: bool,
+    pub(crate) handler: Handler,
+    pub(crate) fate: Fate,
+}
+
+/// What an application does for each message of its backlog, before it acknowledges that message. It
+/// awaits the response to each request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Handler {
+    Nothing,
+    Subscribes,
+    SubscribesAndUnsubscribes,
+    Publishes,
+}
+
+/// What becomes of an application once it has written its opening packets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Stays,
+    ClosesItsSocket,
+    FallsSilent,
+}
+
 /// One fault. Those that affect a node's process or links never overlap.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fault {
@@ -229,6 +268,8 @@ impl Workload {
                 consumers.map(|(number, it)| format!("  {}: {it:?}", client_id(index, number))),
             );
         }
+        let applications = self.applications.iter().enumerate();
+        lines.extend(applications.map(|(index, it)| format!("a{index}: {it:?}")));
         lines.extend(self.faults.iter().map(|fault| format!("{fault:?}")));
         lines.join("\n")
     }

@@ -37,7 +37,6 @@ mod progress;
 mod publish;
 mod queue_overhead;
 mod rate_limit;
-mod read_ahead;
 mod reason_string;
 mod reauthentication;
 mod recheck;
@@ -144,6 +143,10 @@ impl Connection {
         let topic_alias_max = broker.config.mqtt.topic_alias_maximum;
         let arrived = Instant::now();
         (wire.last_packet, wire.last_bytes) = (arrived, arrived);
+        let retained = match session_store {
+            SessionStore::Hosted(_) => RetainedReads::hosted(),
+            SessionStore::Transient(_) => RetainedReads::default(),
+        };
         Self {
             gate: Gate {
                 rates: ClientRates::new(&broker.limits(), arrived),
@@ -165,7 +168,7 @@ impl Connection {
             publishes: PendingPublishes::new(),
             parked: ParkedPublishes::default(),
             subscriptions: PendingSubscriptions::default(),
-            retained: RetainedReads::default(),
+            retained,
             unsettled_shared: UnsettledShared::new(),
             membership: None,
             requests: Requests::default(),
@@ -281,8 +284,8 @@ impl Connection {
         (self.gate.is_packet_incomplete, self.gate.must_yield) = (false, false);
         let turn = Turn::start();
         loop {
-            if let Some(blocked) = self.packets_blocked() {
-                return self.pass_acknowledgements(blocked);
+            if self.packets_blocked().is_some() {
+                return Ok(());
             }
             if self.mailbox.is_closing() || self.is_packet_early() {
                 return Ok(());

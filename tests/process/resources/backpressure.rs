@@ -10,7 +10,7 @@ use testkit::{Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, wait_un
 
 use crate::harness::bulk::{Bulk, message, subscribe};
 use crate::harness::operator::{gauge, insist};
-use crate::harness::scene::{legacy, options, publisher};
+use crate::harness::scene::{legacy, publisher};
 use crate::mqtt::shared::session;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -333,62 +333,4 @@ async fn a_job_is_not_settled_while_its_result_waits_for_another_group() {
         receive(&mut worker, 1).await;
     };
     tokio::join!(fill(&cluster, "results", 40, 500_000), work);
-}
-
-/// Sends one SUBSCRIBE for each retained topic before it acknowledges any of their messages.
-async fn subscribe_to_each_topic(
-    name: &'static str,
-    environment: &'static [(&str, &str)],
-    after: &[Packet],
-) {
-    let options = ClusterOptions {
-        nodes: 1,
-        environment,
-        ..options()
-    };
-    let cluster = Cluster::start(name, options).await;
-    let topics = BTreeSet::from_iter((0..400).map(|number| format!("{number:0400}")));
-    let mut source = client(&cluster, 1, "source").await;
-    for topic in &topics {
-        let mut value = message(topic, Qos::AtLeastOnce, 1, Bytes::from_static(b"v"));
-        value.retain = true;
-        source.send(&Packet::Publish(value)).await;
-        assert!(matches!(source.recv().await, Some(Packet::Puback(_))));
-    }
-    for is_persistent in [false, true] {
-        let options = session(is_persistent, "home", V5).receive_maximum(2);
-        let mut home = Bulk::connect(cluster.mqtt(1), &options).await;
-        for topic in &topics {
-            home.write(&subscribe(V5, std::slice::from_ref(topic)))
-                .await;
-        }
-        for packet in after {
-            home.send(packet).await;
-        }
-        assert!(consume(&mut home, topics.len()).await == topics);
-    }
-}
-
-#[tokio::test]
-async fn acknowledgements_pass_subscribes_that_wait_for_retained_messages() {
-    let name = "acknowledgements_pass_subscribes_that_wait_for_retained_messages";
-    subscribe_to_each_topic(name, &[], &[]).await;
-}
-
-#[tokio::test]
-async fn subscribes_get_their_retained_messages_if_a_publish_precedes_the_acknowledgements() {
-    let name = "subscribes_get_their_retained_messages_if_a_publish_precedes_the_acknowledgements";
-    let status = message("status", Qos::AtLeastOnce, 9, Bytes::new());
-    subscribe_to_each_topic(name, &[], &[Packet::Publish(status)]).await;
-}
-
-#[tokio::test]
-async fn more_subscribes_than_can_be_read_ahead_get_their_retained_messages() {
-    let name = "more_subscribes_than_can_be_read_ahead_get_their_retained_messages";
-    subscribe_to_each_topic(
-        name,
-        &[("HOLDFAST_TEST_THRESHOLDS", "read_ahead_bytes=1000")],
-        &[],
-    )
-    .await;
 }

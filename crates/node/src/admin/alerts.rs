@@ -214,7 +214,7 @@ fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
     alerts.extend(lag_alerts(node, report));
     alerts.extend(report.stalled_subscribers.iter().map(|client_id| {
         let client_id = shortened(client_id);
-        let detail = format!("Client {client_id} on node {node} has a backlog and a free window, but receives nothing");
+        let detail = format!("Client {client_id} on node {node} has a backlog but receives nothing, although its window is free or its input is paused");
         critical(AlertName::DeliveryStalled, Some(node), detail)
     }));
     let losses = report.losses.iter().flatten();

@@ -68,7 +68,8 @@ pub(crate) struct Node {
     /// The node's members of shared subscriptions that have a clean session or are stalled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) group_members: Vec<super::groups::GroupMember>,
-    /// Some of the node's clients that have a backlog and a free window, but receive nothing.
+    /// Some of the node's clients that have a backlog but receive nothing, although their window is free or
+    /// their input is paused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) stalled_subscribers: Vec<String>,
     /// The bridges in the node's configuration. Absent in earlier releases.

@@ -34,8 +34,6 @@ pub(crate) enum Threshold {
     EarlyStallMs,
     /// PUBACKs within half a second from which a waiting consumer gets packet IDs assigned ahead.
     LookaheadAcks,
-    /// Input that a paused connection buffers while it searches for acknowledgements.
-    ReadAheadBytes,
     /// Packet IDs that are assigned ahead for one session.
     LookaheadMessages,
     /// Size of the messages in flight up to which packet IDs are assigned ahead.
@@ -63,7 +61,7 @@ pub(crate) enum Threshold {
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 24] = [
+const TABLE: [(Threshold, &str, usize); 23] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 64),
     (Threshold::PassMessages, "pass_messages", 32),
@@ -75,7 +73,6 @@ const TABLE: [(Threshold, &str, usize); 24] = [
     (Threshold::EarlyMessages, "early_messages", 1024),
     (Threshold::EarlyStallMs, "early_stall_ms", 1000),
     (Threshold::LookaheadAcks, "lookahead_acks", 128),
-    (Threshold::ReadAheadBytes, "read_ahead_bytes", 8 << 20),
     (Threshold::LookaheadMessages, "lookahead_messages", 2048),
     (Threshold::LookaheadBytes, "lookahead_bytes", 4 << 20),
     (Threshold::OutputBytes, "output_bytes", 256 << 10),

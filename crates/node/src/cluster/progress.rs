@@ -1,5 +1,6 @@
 //! Finds the connections that make no progress, whatever the cause: publishers that get no
-//! acknowledgement, and subscribers that have a backlog and a free window but get nothing.
+//! acknowledgement, and subscribers that get nothing of their backlog although their window is free, or
+//! their acknowledgements may be behind a packet that waits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,7 +104,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
     }
 }
 
-/// Returns a mark if a connection could take a message and its session has one. The position of the
+/// Returns a mark if a connection is due a message and its session has one. The position of the
 /// oldest message in flight shows the progress of messages that are dropped instead of sent.
 fn backlog_mark(
     broker: &Broker,
@@ -151,10 +152,7 @@ fn report(
     if before.subscribers.is_empty()
         && let Some(client_id) = subscribers.iter().find_map(name)
     {
-        tracing::warn!(
-            client_id,
-            "a session has a backlog and a free window, but receives nothing"
-        );
+        tracing::warn!(client_id, "a session has a backlog, but receives nothing");
     }
 }
 

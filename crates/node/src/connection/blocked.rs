@@ -8,6 +8,7 @@ use crate::connection::intake::{self, Blocked, RetainedPublishes, State, Subscri
 use crate::connection::order::EarlierMessages;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::session_store::SessionStore;
+use crate::connection::wire::READ_BYTES_MAX;
 use crate::delivery::connect_order::Ticket;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::Destination;
@@ -18,6 +19,9 @@ use crate::metrics::count;
 const INPUT_BYTES_FULL_MAX: usize = 16 * 1024;
 /// Bytes read ahead while a packet waits for the lease or a SUBSCRIBE.
 const INPUT_BYTES_UNPROCESSED_MAX: usize = 64 * 1024;
+/// The first read of a connection whose next packet waits or may have to. Thousands of connections can
+/// be paused together, and each keeps what it has read.
+const PAUSED_READ_BYTES: usize = 1024;
 
 /// What holds back the client's packets, beyond the work that they have started.
 #[derive(Debug, Default)]
@@ -128,15 +132,18 @@ pub(super) struct Reading {
 }
 
 impl Connection {
-    /// Decides what to do with the input after a pass over it. `held` is whether the node has its lease.
-    pub(super) fn reading(&mut self, held: bool) -> Reading {
+    /// Decides what to do with the input after a pass over it.
+    pub(super) fn reading(&mut self) -> Reading {
         let waiting = self.packets_blocked();
         let input_bytes = self.wire.input.len();
-        // The client may disconnect meanwhile.
-        let reads_on = matches!(waiting, Some(Blocked::Lease | Blocked::Subscribing));
-        let wants_input = match reads_on {
-            true => input_bytes < INPUT_BYTES_UNPROCESSED_MAX,
-            false => waiting.is_none_or(|blocked| self.expects_relief(blocked)),
+        let wants_input = match waiting {
+            None => true,
+            // The client may disconnect meanwhile.
+            Some(Blocked::Lease | Blocked::Subscribing) => {
+                input_bytes < INPUT_BYTES_UNPROCESSED_MAX
+            }
+            // Until a packet waits, only a read shows whether the client is still there.
+            Some(_) => input_bytes == 0,
         };
         let is_full =
             || input_bytes >= INPUT_BYTES_FULL_MAX && self.broker.pressure.budget.is_full();
@@ -144,12 +151,11 @@ impl Connection {
         let limited = wants_input
             .then(|| self.paused_until().map(Blocked::Rate).or(limited))
             .flatten();
-        let is_limited =
-            limited.is_some() || (waiting.is_some() && !reads_on && self.is_read_ahead_full());
+        let is_limited = limited.is_some();
         let blocked = waiting.or(limited);
         Reading {
             blocked,
-            polls: (waiting.is_some() && wants_input && is_limited)
+            polls: (waiting.is_some() && is_limited)
                 || matches!(
                     blocked,
                     Some(Blocked::EarlierMessages | Blocked::Buffers | Blocked::Lease)
@@ -157,11 +163,27 @@ impl Connection {
             reads: wants_input && !is_limited && !self.wire.has_ended && !self.gate.must_yield,
             has_work: match (waiting, limited) {
                 _ if self.gate.must_yield => true,
-                (Some(waiting), _) => held && self.has_unsearched_input(waiting),
-                (None, Some(Blocked::Rate(_))) => false,
+                (Some(_), _) | (None, Some(Blocked::Rate(_))) => false,
                 (None, _) => !self.gate.is_packet_incomplete && !self.mailbox.is_closing(),
             },
         }
+    }
+
+    /// Returns the size of the next read. While the next packet waits, reads start small and double.
+    pub(super) fn read_bytes_wanted(&self, reading: &Reading) -> usize {
+        let input_bytes = self.wire.input.len();
+        if reading.blocked.is_some() {
+            return input_bytes.max(PAUSED_READ_BYTES);
+        }
+        let may_wait = || {
+            self.gate.waits_for.is_some()
+                || self.subscriptions.is_full()
+                || self.broker.is_outbox_full()
+        };
+        if input_bytes < PAUSED_READ_BYTES && may_wait() {
+            return PAUSED_READ_BYTES;
+        }
+        READ_BYTES_MAX
     }
 
     /// Returns why the next packet cannot be processed, apart from rate limits.
@@ -183,7 +205,7 @@ impl Connection {
             has_earlier_messages,
             is_resuming: !self.session_store.is_resumed(),
             subscribing,
-            has_many_subscribes: self.has_many_subscribes(),
+            has_many_subscribes: self.subscriptions.is_full(),
             has_many_publishes: self.publishes.is_full(config),
             full_for_all,
             full_for_publish,
@@ -204,8 +226,7 @@ impl Connection {
     /// Returns whether a reason lasts until a subscriber, possibly this client, has consumed messages.
     pub(super) fn waits_for_consumer(&self, blocked: Blocked) -> bool {
         match blocked {
-            Blocked::Subscribes
-            | Blocked::Queue(Destination::Shared(_) | Destination::Subscribers(_)) => true,
+            Blocked::Queue(Destination::Shared(_) | Destination::Subscribers(_)) => true,
             Blocked::InFlight | Blocked::Retained => self.publishes.is_oldest_held(),
             Blocked::Output
             | Blocked::Queue(Destination::Shard(_) | Destination::Peer(_))
@@ -213,6 +234,7 @@ impl Connection {
             | Blocked::EarlierMessages
             | Blocked::Resuming
             | Blocked::Subscribing
+            | Blocked::Subscribes
             | Blocked::Outbox
             | Blocked::Rate(_)
             | Blocked::Buffers
@@ -254,21 +276,14 @@ impl Connection {
         if changes_session.is_none() && !is_reading {
             return None;
         }
-        // An alias may stand for any topic, and a page in flight may have any.
+        // An alias may stand for any topic.
         let topic = self
             .wire
             .peek()
             .publish_topic()
             .and_then(|it| str::from_utf8(it).ok());
-        let topic = topic.filter(|it| !it.is_empty() && !self.retained.is_delivering());
-        let reads_topic = is_reading
-            && topic.is_none_or(|topic| {
-                let mut reads = self
-                    .retained
-                    .filters()
-                    .chain(self.subscriptions.wanted().flatten());
-                reads.any(|it| router::covers(it.filter().as_str(), topic))
-            });
+        let topic = topic.filter(|it| !it.is_empty());
+        let reads_topic = is_reading && topic.is_none_or(|it| self.retained.may_deliver(it));
         // Either the search succeeds, or the PUBLISH waits, so it does not run for each packet.
         let is_publish = self.wire.peek().packet_type() == Some(PacketType::Publish);
         if is_publish && (changes_session.is_some() || reads_topic) && !self.gate.is_disconnecting {

@@ -50,20 +50,20 @@ impl Connection {
                 // Release the backing buffer: it may be large, and the client may now go idle.
                 self.wire.input = BytesMut::new();
             }
-            let reading = self.reading(held);
+            let reading = self.reading();
             let can_continue = reading.has_work
-                || (held && (self.retained.wait == ReadWait::Turn || self.can_process_mail()));
-            let is_paused = reading.blocked.is_some() || self.wire.has_ended;
+                || (held && (self.retained.wait() == ReadWait::Turn || self.can_process_mail()));
             gauge.set(reading.blocked);
             self.report_progress(reading.blocked);
-            let read_bytes_max = self.read_bytes_max().min(self.read_bytes_wanted(is_paused));
+            let read_bytes_max = self.read_bytes_max().min(self.read_bytes_wanted(&reading));
             // A timer that fires too early costs less than resetting it in every pass.
             let wakeups = [self.next_wakeup(&reading, held), expires_at];
             let due = wakeups.into_iter().flatten().fold(check_at, Instant::min);
             if std::mem::take(&mut has_fired) || due < timer.deadline() {
                 timer.as_mut().reset(due);
             }
-            let (has_output, is_full) = (self.wire.has_output(), !self.has_output_capacity());
+            let has_output = self.wire.has_output();
+            let is_behind = !self.has_output_capacity() || self.has_unread_responses();
             let Self {
                 broker,
                 local,
@@ -74,16 +74,12 @@ impl Connection {
                 ..
             } = self;
             tokio::select! {
-                written = wire.output.write(&mut wire.writer), if has_output => self.has_written(written, is_paused || is_full),
-                read = wire::read(&mut wire.reader, &mut wire.input, read_bytes_max), if reading.reads => self.has_read(read, is_paused),
+                written = wire.output.write(&mut wire.writer), if has_output => self.has_written(written, is_behind),
+                read = wire::read(&mut wire.reader, &mut wire.input, read_bytes_max), if reading.reads => self.has_read(read),
                 () = mailbox.wait(held) => {}
                 () = &mut timer => {
                     has_fired = true;
-                    if is_paused && !is_full && reading.blocked != Some(Blocked::Output) {
-                        // The client may have sent packets that this node is not reading.
-                        self.wire.last_packet = Instant::now();
-                    }
-                    if let Err(end) = self.check_keep_alive() {
+                    if let Err(end) = self.check_keep_alive(reading.blocked) {
                         return end;
                     }
                     check_at = self.keep_alive_deadline();
@@ -106,7 +102,7 @@ impl Connection {
     /// Returns when the next pass is due even if nothing happens.
     fn next_wakeup(&self, reading: &Reading, held: bool) -> Option<Instant> {
         // A lease that expired and was renewed immediately is not announced.
-        let polls = !held || reading.polls || self.retained.wait == ReadWait::FanOut;
+        let polls = !held || reading.polls || self.retained.wait() == ReadWait::FanOut;
         let unblocked = match reading.blocked {
             Some(Blocked::Rate(until)) => Some(until),
             Some(Blocked::Subscribing) => self

@@ -20,7 +20,7 @@ use crate::connection::retained::ReadWait;
 const FINAL_ACKS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Connection {
-    /// Handles the result of a write or flush. `is_behind` is set if the input or deliveries were waiting.
+    /// Handles the result of a write or flush. `is_behind` is set if the output was full.
     pub(super) fn has_written(&mut self, written: io::Result<usize>, is_behind: bool) {
         let Ok(bytes) = written else {
             // Keep the connection: input sent before the failure may still be unread.
@@ -29,15 +29,15 @@ impl Connection {
         };
         self.tally.bytes_sent(bytes);
         self.mailbox.traffic.sent(bytes);
-        // A client that reads is alive, even if the node is not reading from it, or if it sends nothing
-        // in the middle of a long download.
+        // A client that reads its backlog is alive, even if it sends nothing in the middle of a long
+        // download. Any other write shows only that the socket's buffer had space.
         if bytes > 0 && is_behind {
             self.wire.last_packet = Instant::now();
         }
     }
 
-    /// Handles the result of a read: new bytes, or end of input. `is_ahead` is set if the next packet waits.
-    pub(super) fn has_read(&mut self, read: io::Result<usize>, is_ahead: bool) {
+    /// Handles the result of a read: new bytes, or end of input.
+    pub(super) fn has_read(&mut self, read: io::Result<usize>) {
         let bytes = read.unwrap_or_else(|error| {
             // After a TLS stream ends without close_notify, the client may still be reading. After
             // a reset it is not.
@@ -47,10 +47,6 @@ impl Connection {
         if bytes == 0 {
             self.wire.has_ended = true;
             return;
-        }
-        if is_ahead {
-            let share = &mut self.wire.share;
-            share.set_read_ahead(share.read_ahead().saturating_add(bytes));
         }
         self.wire.last_bytes = Instant::now();
         self.spend_bytes(bytes);
@@ -101,7 +97,7 @@ impl Connection {
         let until = Instant::now() + FINAL_ACKS_TIMEOUT;
         while self.broker.lease.is_held() && !self.wire.is_unwritable {
             // No further page is read.
-            self.retained.wait = ReadWait::Acknowledgements;
+            self.retained.set_wait(ReadWait::Backlog);
             self.acknowledge_unsubscribes();
             self.acknowledge_publishes();
             if self.publishes.is_empty() && self.subscriptions.is_empty() {

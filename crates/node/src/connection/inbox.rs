@@ -30,6 +30,8 @@ const MAIL_KEPT_MAX: usize = 64;
 pub(super) struct Inbox {
     /// Deliveries that wait for capacity in the output, each with the last tag before it was taken.
     deliveries: VecDeque<(u64, Mail)>,
+    /// Whether they took all of the output's capacity the last time that it had any.
+    is_saturated: bool,
     /// The mail that followed them.
     mail: VecDeque<Mail>,
     /// The live messages in both.
@@ -44,6 +46,11 @@ impl Inbox {
         self.deliveries
             .front()
             .is_some_and(|(after, _)| *after < tag)
+    }
+
+    /// Returns whether deliveries arrive faster than the client reads them.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.is_saturated
     }
 
     /// Discards the loans that wait for capacity, which the borrower must have refused.
@@ -105,10 +112,12 @@ impl Connection {
             && self.has_output_capacity()
             && let Some((after, piece)) = self.inbox.deliveries.pop_front()
         {
+            self.inbox.is_saturated = true;
             self.record_taken(&piece);
             self.on_mail(piece, after)?;
         }
         if self.inbox.deliveries.is_empty() {
+            self.inbox.is_saturated = false;
             self.inbox.deliveries = VecDeque::new();
         }
         Ok(())
@@ -201,6 +210,11 @@ impl Connection {
         if mem::replace(&mut self.inbox.reported, behind) != behind {
             self.mailbox.settle(behind);
         }
+        // The filters of a pending SUBSCRIBE have their own bound. Charging them would let a mass
+        // reconnect exhaust the budget.
+        let reads = self.retained.bytes();
+        let waiting_reads = reads.saturating_sub(self.subscriptions.bytes());
+        self.wire.state_bytes = waiting_reads.saturating_add(self.aliases.inbound.charged_bytes());
         let buffered = self.wire.count().saturating_add(self.sender.unsent_bytes());
         self.mailbox.set_buffered(buffered);
         let (traffic, owed) = (&self.mailbox.traffic, self.sender.unacknowledged());

@@ -3,8 +3,8 @@
 //!
 //! A connection that waits does not read from its client, which applies TCP backpressure (G9).
 //! Invariants:
-//! - Deliveries that the client has yet to read are no reason to wait, except that the retained messages
-//!   of a SUBSCRIBE count toward the bound on those in progress.
+//! - No wait needs a later packet of the same client to end, because that packet would never be read.
+//!   Messages that the client has yet to read or acknowledge are therefore no reason to wait.
 //! - Packets take effect in the order in which they were sent, on every node.
 //! - A reason that clients can end applies only to the packets that would add to it.
 
@@ -13,34 +13,48 @@ use tokio::time::Instant;
 
 use crate::delivery::incarnation::Destination;
 
-/// Why a connection does not process its next packet.
+/// Why a connection does not process its next packet, and what ends that wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blocked {
-    /// The client has not read the responses to its earlier packets.
+    /// The client has not read the responses to its earlier packets. Ends when the client reads them, or
+    /// when its socket ends. Keep Alive runs meanwhile.
     Output,
-    /// The next packet must follow retained messages that are being stored or forwarded.
+    /// The next packet must follow retained messages that are being stored or forwarded. Ends when their
+    /// shards have responded and, at a change of QoS, when they are acknowledged (see [`Self::InFlight`]).
     Retained,
-    /// The next PUBLISH must follow the wills of the client's earlier connections.
+    /// The next PUBLISH must follow the wills of the client's earlier connections. Ends when the cluster has
+    /// delivered them, or after a multiple of `cluster.node_down_after`.
     FormerWills,
-    /// The next QoS 2 PUBLISH must follow messages of the client's other kind of session.
+    /// The next QoS 2 PUBLISH must follow messages of the client's other kind of session. Ends when those
+    /// have arrived, or when the node that delays them is declared down.
     EarlierMessages,
-    /// The shard has not delivered the session's state yet.
+    /// The shard has not delivered the session's state yet. Ends when this node has dispatched the entry
+    /// of the CONNECT.
     Resuming,
-    /// The next packet must follow a change of subscriptions, or its first retained messages.
+    /// The next packet must follow a change of subscriptions, or its first retained messages. The first
+    /// ends when every node has seen the change. The second ends after those messages, at a deadline, or
+    /// as soon as the read would wait for the client.
     Subscribing,
-    /// Too many SUBSCRIBE and UNSUBSCRIBE packets are in progress.
+    /// Too many SUBSCRIBE and UNSUBSCRIBE packets await their responses. Ends when the cluster has applied
+    /// the oldest. A response never waits for the client while this limit is reached.
     Subscribes,
-    /// Too many PUBLISH packets are in progress.
+    /// Too many PUBLISH packets are in progress. Ends when the shards and nodes have responded to the
+    /// oldest. A slow subscriber, which may be this client, delays that until it makes progress or is
+    /// found to be stuck (`delivery/backlog.rs`).
     InFlight,
-    /// A queue that the connection adds to is full.
+    /// A queue that the connection adds to is full. Ends when its shard or peer takes from it, or the peer
+    /// is declared down. The queue for subscribers shrinks like [`Self::InFlight`]. That of a group
+    /// shrinks when members take its messages, and a member that is paused gives up its share.
     Queue(Destination),
-    /// A shard's outbox or its pending fan-outs are full.
+    /// A shard's outbox or its pending fan-outs are full. Ends when the leader has forwarded them.
     Outbox,
-    /// A rate limit applies until this time.
+    /// A rate limit applies. Ends at this time.
     Rate(Instant),
-    /// The node's buffer budget is exhausted, and the next packet is large.
+    /// The node's buffer budget is exhausted, and the next packet is large. Ends when other buffers are
+    /// written, or the node has closed the connections with the largest ones.
     Buffers,
-    /// The node has no lease.
+    /// The node has no lease. Ends when the node regains it, or closes its connections after
+    /// `cluster.quorum_lost_after`.
     Lease,
 }
 

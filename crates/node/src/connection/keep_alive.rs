@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::connection::end::End;
+use crate::connection::intake::Blocked;
 use crate::metrics::causes::CloseCause;
 
 /// A duration long enough to mean "no deadline".
@@ -31,11 +32,22 @@ impl Connection {
         }
     }
 
-    /// Checks whether the keep alive has timed out.
+    /// Returns whether the broker has input of the client, and has chosen not to process it yet. The
+    /// client's PINGREQ and acknowledgements may be behind that input. A client that does not read its
+    /// responses has caused the wait itself.
+    pub(super) fn is_delaying_input(&self, blocked: Option<Blocked>) -> bool {
+        let has_input = !self.wire.input.is_empty() || !self.parked.is_empty();
+        has_input && blocked.is_some_and(|reason| reason != Blocked::Output)
+    }
+
+    /// Checks whether the keep alive has timed out. Delayed input counts as a sign of life.
     ///
     /// # Errors
     /// The deadline has passed.
-    pub(super) fn check_keep_alive(&self) -> Result<(), End> {
+    pub(super) fn check_keep_alive(&mut self, blocked: Option<Blocked>) -> Result<(), End> {
+        if self.is_delaying_input(blocked) {
+            self.wire.last_packet = Instant::now();
+        }
         if self.keep_alive_deadline() <= Instant::now() {
             return Err(End::closed(CloseCause::KeepAlive));
         }

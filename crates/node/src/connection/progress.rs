@@ -9,7 +9,7 @@ impl Connection {
     /// Updates the marks before the connection waits.
     pub(super) fn report_progress(&self, blocked: Option<Blocked>) {
         let mark = |count: u64| Mark::MIN.saturating_add(count);
-        let (publishing, receiving) = (self.awaited(blocked), self.sent_if_open());
+        let (publishing, receiving) = (self.awaited(blocked), self.sent_if_due(blocked));
         self.mailbox
             .progress
             .set(publishing.map(mark), receiving.map(mark));
@@ -39,13 +39,17 @@ impl Connection {
         })
     }
 
-    /// Returns the number of QoS 1 and 2 packets exchanged, if the client could take another message. A
-    /// transient session must also have one queued, which the node cannot see.
-    fn sent_if_open(&self) -> Option<u64> {
-        let is_idle =
-            matches!(&self.session_store, SessionStore::Transient(it) if it.queue_len() == 0);
+    /// Returns the number of QoS 1 and 2 packets exchanged, unless the client itself delays its next
+    /// message. A transient session must also have one queued, which the node cannot see.
+    fn sent_if_due(&self, blocked: Option<Blocked>) -> Option<u64> {
+        if matches!(&self.session_store, SessionStore::Transient(it) if it.queue_len() == 0) {
+            return None;
+        }
         let owed = u64::try_from(self.sender.unacknowledged()).unwrap_or(0);
-        let is_open = !is_idle && self.sender.is_open() && self.wire.output.is_empty();
-        is_open.then(|| self.sender.acknowledgements().wrapping_add(owed))
+        // A full window is not the client's doing while its acknowledgements may be among unread input.
+        let may_have_acknowledged = owed > 0 && self.is_delaying_input(blocked);
+        let is_due =
+            self.wire.output.is_empty() && (self.sender.is_open() || may_have_acknowledged);
+        is_due.then(|| self.sender.acknowledgements().wrapping_add(owed))
     }
 }

@@ -120,8 +120,9 @@ pub(super) fn of_subscribe(codes: &[ReasonCode]) -> String {
         ),
         (
             ReasonCode::QuotaExceeded,
-            "the session has reached its subscription limit (mqtt.subscriptions_max), or this \
-             node is low on memory or disk space",
+            "the session has reached its subscription limit (mqtt.subscriptions_max), too many \
+             subscriptions await their retained messages, or this node is low on memory or disk \
+             space",
         ),
     ];
     let first = (1_usize..).zip(codes).find(|(_, code)| code.is_error());

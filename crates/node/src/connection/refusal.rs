@@ -36,6 +36,11 @@ pub(super) const TOO_MANY: Row = Row {
     reason_code: ReasonCode::QuotaExceeded,
     text: "the session has mqtt.subscriptions_max subscriptions",
 };
+pub(super) const TOO_MANY_READS: Row = Row {
+    label: "retained_reads",
+    reason_code: ReasonCode::QuotaExceeded,
+    text: "the client has yet to receive the retained messages of too many earlier subscriptions",
+};
 
 /// Rejects a CONNECT and closes the socket. Always returns `None`.
 pub(super) async fn refuse(

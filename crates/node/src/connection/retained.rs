@@ -12,47 +12,38 @@
 //! QoS 1 and 2 copies for a hosted session go through its shard, which tracks the versions that it has
 //! delivered.
 //!
-//! A read advances page by page as the client consumes its output (G9), and takes turns with the
-//! session's backlog. With each page, a hosted session stores the position reached. If the
-//! connection is lost, the next one resumes from there on any node (`resume_retained_reads`).
+//! A read advances page by page as the client consumes its output, and takes turns with the session's
+//! backlog. The client's packets never wait for that. If the connection of a hosted session is lost, the
+//! next one resumes the read on any node (`resume_retained_reads`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
-use codec::{Qos, TopicFilter, TopicName};
-use raft_store::{Command, QueueExtent, RetainedCopy, RetainedRest, ShardId, model::command};
+use codec::TopicFilter;
+use raft_store::{Command, RetainedCopy, RetainedRest, ShardId, model::command};
 use session::sender::Input;
-use session::{Body, Delivery, StoredMessage, Subscription, effective_qos};
+use session::{StoredMessage, Subscription};
 use tokio::time::Instant;
 
-use crate::base::clock;
-use crate::base::thresholds::Threshold;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::end::End;
-use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::delivery::turn::Turn;
 use crate::delivery::waiter::CommandWaiter;
-use crate::metrics::causes::{CloseCause, LossCause};
-use crate::metrics::count;
 
+mod filters;
+mod pages;
 mod reads;
 mod stores;
 
-pub(super) use reads::{Barrier, FilterRead, ReadWait, RetainedReads};
-use reads::{Read, ReadPositions, Round};
+pub(super) use filters::{FilterRead, filter_bytes};
+pub(super) use reads::{Barrier, ReadWait, RetainedReads};
+use reads::{EndedRead, ReadPositions};
 
-/// Number and size of the messages that a read adds to a backlog at a time, which one page may exceed.
-const ROUND_MESSAGES_MAX: u64 = 1024;
-const ROUND_BYTES_MAX: u64 = 1024 * 1024;
-/// Maximum size of a page; one message may exceed it.
-const PAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Pages read before yielding to other tasks.
 const PAGES_PER_PASS_MAX: usize = 8;
-/// The most wildcard filters of a SUBSCRIBE for which the node checks before its SUBACK whether they
-/// match anything. Each check may visit thousands of topics, and does not yield.
-const EARLY_SEARCHES_MAX: usize = 4;
 /// Number of recorded live versions at which those already in the local replicas are pruned.
 const LIVE_VERSIONS_MAX: usize = 1024;
 
@@ -97,7 +88,6 @@ impl Connection {
         if unread.is_empty() {
             return;
         }
-        self.retained.expect(self.read_deadline());
         let subscriptions: BTreeMap<_, _> = subscriptions
             .iter()
             .map(|(filter, subscription)| (filter, subscription))
@@ -107,8 +97,10 @@ impl Connection {
             let subscription = subscriptions.get(&filter).filter(|_| is_available)?;
             Some(FilterRead::resumed(filter, rest, subscription))
         });
-        let wanted = wanted.collect();
-        self.await_earlier_subscriptions(wanted);
+        let (tag, until) = (self.tag(), self.read_deadline());
+        self.retained.announce(tag, wanted.collect(), until);
+        self.retained.resumed = Some(tag);
+        self.await_earlier_subscriptions(tag);
     }
 
     /// Returns until when the client waits for a read that starts now: long enough for a shard that lost
@@ -119,9 +111,12 @@ impl Connection {
 
     /// Records the version of a live message, so that no older retained copy is sent after it.
     pub(super) fn record_live_version(&mut self, stored: &StoredMessage, after: Option<u64>) {
-        let (true, Some(version)) = (self.retained.expected > 0, stored.retained_version) else {
+        let Some(version) = stored.retained_version else {
             return;
         };
+        if self.retained.is_empty() {
+            return;
+        }
         if self.retained.live_versions.len()
             >= self.retained.live_versions_max.max(LIVE_VERSIONS_MAX)
         {
@@ -159,330 +154,125 @@ impl Connection {
     /// Starts the read for the SUBSCRIBE with this tag, whose subscriptions are now visible.
     /// Proposes a barrier in each shard that may have a message. Returns `false` if there is no
     /// barrier to wait for.
-    pub(super) fn begin_retained_read(&mut self, tag: u64, wanted: Vec<FilterRead>) -> bool {
-        let hosted = matches!(self.session_store, SessionStore::Hosted(_));
-        if wanted.is_empty() && !hosted {
-            self.retained.done();
-            return false;
-        }
-        let mut shards: Vec<ShardId> = Vec::new();
-        for wanted in &wanted {
-            match wanted.is_for_one_topic() {
-                Some(topic) => shards.push(self.broker.shard_of_topic(&topic)),
+    pub(super) fn begin_retained_read(&mut self, tag: u64) -> bool {
+        let mut shards = BTreeSet::new();
+        for wanted in self.retained.filters_of(tag) {
+            match wanted.only_topic() {
+                Some(topic) => drop(shards.insert(self.broker.shard_of_topic(&topic))),
                 None => shards.extend(self.local.shards()),
             }
         }
-        shards.sort_unstable();
-        shards.dedup();
-        let barriers: BTreeMap<u64, ShardId> = shards
+        let barriers: Vec<(u64, ShardId)> = shards
             .into_iter()
             .map(|shard| (self.tag(), shard))
             .collect();
-        self.retained.reads.push_back(Read {
-            tag,
-            filters: wanted.into(),
-            barriers: barriers.clone(),
-            suback_by: Some(self.read_deadline()),
-            newest: vec![0; usize::from(self.broker.shards.count())],
-            delivering: false,
-            at_most_once: Vec::new(),
-            queue_end: 0,
-            has_found: false,
-            tracked_by_shard: hosted,
-        });
-        let waits = !barriers.is_empty();
-        for (barrier, shard) in barriers {
-            self.command(shard, barrier, &Command::Barrier);
+        let shard_count = usize::from(self.broker.shards.count());
+        self.retained
+            .await_barriers(tag, &barriers, shard_count, self.read_deadline());
+        for (barrier, shard) in &barriers {
+            self.command(*shard, *barrier, &Command::Barrier);
         }
-        waits
+        !barriers.is_empty()
     }
 
     /// Sends the SUBACK of a read whose barriers have completed.
     pub(super) fn start_read(&mut self, read: u64, newest: Vec<u64>) {
-        // Its turn may be far off, behind other reads or a backlog. Live messages need not wait for that.
-        let is_empty = |wanted: &FilterRead| {
-            self.broker
-                .shards
-                .iter()
-                .all(|shard| shard.with_machine(|it| !it.may_retain(wanted.filter())))
-        };
-        let found = self.retained.reads.iter().find(|it| it.tag == read);
-        let is_empty = found.is_some_and(|read| {
-            let searches = read.filters.iter().filter(|it| it.filter().has_wildcards());
-            searches.count() <= EARLY_SEARCHES_MAX && read.filters.iter().all(is_empty)
-        });
         self.inform_sender(Input::ReadStarted { read, newest });
-        if is_empty {
-            self.inform_sender(Input::ReadEnded {
-                read,
-                has_found: false,
-            });
-        }
         self.acknowledge_subscribe(read);
     }
 
     /// Sends a SUBACK whose barrier has timed out, so that the client does not keep waiting.
     pub(super) fn acknowledge_unread(&mut self) {
-        while self
-            .retained
-            .suback_by()
-            .is_some_and(|at| at <= self.arrived)
-            && let Some(subscribe) = self.retained.take_overdue()
-        {
+        while let Some(subscribe) = self.retained.take_overdue(self.arrived) {
             self.inform_sender(Input::ReadDelayed { read: subscribe });
             self.acknowledge_subscribe(subscribe);
         }
     }
 
-    /// Handles the shard's response to a page, and sends the page's QoS 0 copies.
-    pub(super) fn on_retained_delivered(&mut self, tag: u64, dropped: u32) -> Result<(), End> {
-        for _ in 0..dropped {
-            count::dropped(LossCause::QueueFull);
-        }
-        let read = self.retained.reads.iter_mut().find(|read| read.tag == tag);
-        let Some(read) = read else { return Ok(()) };
-        read.delivering = false;
-        let queue_end = read.queue_end;
-        for copy in mem::take(&mut read.at_most_once) {
-            // A newer version may have been delivered live in the meantime.
-            if !self
-                .retained
-                .is_stale(tag, &copy.message.topic, copy.version)
-            {
-                self.send_retained(copy, queue_end)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads further pages while the client keeps up.
+    /// Continues the reads for one turn, as far as the client keeps up.
     pub(super) fn read_retained(&mut self) -> Result<(), End> {
+        if self.retained.is_empty() {
+            self.retained.set_wait(ReadWait::Cluster);
+            return Ok(());
+        }
+        let turn = Turn::start();
+        self.skip_filters_without_messages(turn);
         let mut wait = None;
         for _ in 0..PAGES_PER_PASS_MAX {
-            wait = self.read_next_page()?;
-            if wait.is_some() {
-                self.save_positions();
+            wait = self.continue_oldest_read(turn)?;
+            if wait.is_some() || turn.has_ended() {
                 break;
             }
         }
-        self.retained.wait = wait.unwrap_or(ReadWait::Turn);
-        // The client's acknowledgements may be behind the packet that waits.
-        self.retained
-            .precedence
-            .take_if(|_| matches!(wait, Some(ReadWait::Output | ReadWait::Acknowledgements)));
+        match wait {
+            Some(wait) if !self.retained.is_searching() => {
+                self.save_positions();
+                self.retained.set_wait(wait);
+            }
+            Some(_) | None => self.retained.set_wait(ReadWait::Turn),
+        }
         Ok(())
     }
 
-    /// Sends the next page, or ends the oldest read. Returns what the read waits for instead.
-    fn read_next_page(&mut self) -> Result<Option<ReadWait>, End> {
-        let is_ready = |read: &&Read| {
-            read.barriers.is_empty() && !read.delivering && self.broker.lease.is_held()
-        };
-        let Some(read) = self.retained.reads.front().filter(is_ready) else {
+    /// Finishes the filters of started reads that match nothing. Their turn may be far off, behind other
+    /// reads or a backlog, and live messages need not wait for that.
+    fn skip_filters_without_messages(&mut self, turn: Turn) {
+        while self.retained.is_searching() {
+            let shards = &self.broker.shards;
+            let may_match = |filter: &TopicFilter| {
+                let mut shards = shards.iter();
+                shards.any(|shard| shard.with_machine(|machine| machine.may_retain(filter)))
+            };
+            if let Some(read) = self.retained.search(may_match) {
+                self.report_end(read);
+            }
+            if turn.has_ended() {
+                return;
+            }
+        }
+    }
+
+    /// Ends the reads whose messages were all sent, or else sends the next page. Returns what the oldest
+    /// read waits for instead.
+    fn continue_oldest_read(&mut self, turn: Turn) -> Result<Option<ReadWait>, End> {
+        let oldest = self.retained.next_read();
+        let Some(oldest) = oldest.filter(|_| self.broker.lease.is_held()) else {
             return Ok(Some(ReadWait::Cluster));
         };
-        let tag = read.tag;
-        if self.wire.is_unwritable || !self.has_output_capacity() || self.inbox.precedes(tag) {
+        if self.inbox.is_saturated() {
+            return Ok(Some(ReadWait::Backlog));
+        }
+        if self.wire.is_unwritable || !self.has_output_capacity() || self.inbox.precedes(oldest) {
             return Ok(Some(ReadWait::Output));
         }
-        let Some(wanted) = read.filters.front().cloned() else {
-            self.end_retained_read();
-            return self.deliver().map(|()| None);
-        };
-        let queue = self
-            .session_store
-            .extent(&self.broker, &self.client, self.sender.assigned());
-        if !self.is_turn_of_read(&queue) {
-            return Ok(Some(ReadWait::Acknowledgements));
+        if self.retained.filters_of(oldest).next().is_some() {
+            return self.send_next_page(turn);
         }
-        let one_topic = wanted.is_for_one_topic();
-        let shard = one_topic
-            .as_ref()
-            .map_or(wanted.rest.shard, |topic| self.broker.shard_of_topic(topic));
-        let (page, continue_after) = self.read_page(&wanted, shard, &queue)?;
-        let bytes: usize = page.iter().map(|copy| copy.message.memory_bytes()).sum();
-        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        if queue.queued() > 0 && bytes > queue.spare_bytes {
-            return Ok(Some(ReadWait::Acknowledgements));
+        while let Some(read) = self.retained.end_if_sent() {
+            self.report_end(read);
         }
-        let own_shard = self.session_store.shard(&self.broker, &self.client);
-        let is_behind_fan_out = page.iter().any(|copy| {
-            let (topic, version) = (&copy.message.topic, copy.version);
-            self.local.registry.fan_out.has_older(topic, version)
-                || own_shard
-                    .is_some_and(|it| it.with_machine(|it| it.has_older_fan_out(topic, version)))
-        });
-        if is_behind_fan_out {
-            return Ok(Some(ReadWait::FanOut));
-        }
-        self.refresh_policy()?;
-        self.retained.advance(match continue_after {
-            Some(after) => Some((shard, Some(after))),
-            None if one_topic.is_some() => None,
-            None => self.next_shard(shard).map(|next| (next, None)),
-        });
-        for copy in &page {
-            let (topic, version) = (copy.message.topic.clone(), copy.version);
-            self.inform_sender(Input::Found { topic, version });
-        }
-        if !page.is_empty() {
-            self.retained.record_page(page.len(), bytes);
-        }
-        self.send_page(tag, page, queue.end).map(|()| None)
-    }
-
-    fn next_shard(&self, shard: ShardId) -> Option<ShardId> {
-        self.local.shards().find(|next| *next > shard)
-    }
-
-    /// Returns whether a page may be added to the session's queue. Beside a backlog, each round adds
-    /// about as many messages as are queued. A round does not wait for the previous one if the client's
-    /// acknowledgements are behind too many SUBSCRIBE packets, which wait for this read.
-    fn is_turn_of_read(&mut self, queue: &QueueExtent) -> bool {
-        let is_urgent = self.has_many_subscribes() && self.is_read_ahead_full();
-        let round = &mut self.retained.round;
-        if queue.queued() == 0 {
-            *round = Round::default();
-            return true;
-        }
-        if round.left == 0 || round.left_bytes == 0 {
-            if queue.head < *round.end.get_or_insert(queue.end) && !is_urgent {
-                return false;
-            }
-            count::reached(Threshold::ReplayPageMessages);
-            round.left = queue.queued().min(ROUND_MESSAGES_MAX);
-            round.left_bytes = ROUND_BYTES_MAX;
-        }
-        queue.spare_messages > 0 && queue.spare_bytes > 0
-    }
-
-    /// Reads one page for one filter from the local replica, and returns it with the start of the
-    /// next page. Skips versions newer than the barrier, which a subscription gets live.
-    fn read_page(
-        &self,
-        wanted: &FilterRead,
-        shard: ShardId,
-        queue: &QueueExtent,
-    ) -> Result<(Vec<RetainedCopy>, Option<TopicName>), End> {
-        let newest = wanted.rest.newest.get(usize::from(shard.0));
-        let newest = match wanted.is_unsubscribed {
-            true => u64::MAX,
-            false => newest.copied().unwrap_or(0),
-        };
-        let Some(shard) = self.broker.shards.shard(shard) else {
-            return Ok((Vec::new(), None));
-        };
-        let messages_max = usize::try_from(queue.spare_messages).unwrap_or(usize::MAX);
-        let messages_max = messages_max.clamp(1, Threshold::ReplayPageMessages.get());
-        // The last message of a page may exceed its size.
-        let bytes_max = (queue.spare_bytes / 2).clamp(1, PAGE_BYTES_MAX);
-        let after = wanted.rest.after.as_ref();
-        // After a failed read, the next connection resumes from the same position.
-        let page = shard.retained(&wanted.filter, after, messages_max, bytes_max);
-        let page = page.ok_or_else(|| End::closed(CloseCause::NodeDown))?;
-        let now = shard.leader_time();
-        let copy = |stored: Arc<StoredMessage>| RetainedCopy {
-            message: stored.message.clone(),
-            version: stored.retained_version.unwrap_or(0),
-            qos: effective_qos(stored.message.qos, wanted.granted),
-            identifier: wanted.identifier,
-            expires_in_ms: stored
-                .expires_at
-                .map(|at| at.as_millis().saturating_sub(now.as_millis())),
-        };
-        let copies = page.messages.into_iter().map(copy);
-        let copies = copies.filter(|copy| copy.version <= newest).collect();
-        Ok((copies, page.continue_after))
-    }
-
-    /// Sends a page directly to the client or, for a hosted session, through its shard. Its QoS 0
-    /// copies follow the deliveries below `queue_end`.
-    fn send_page(&mut self, tag: u64, page: Vec<RetainedCopy>, queue_end: u64) -> Result<(), End> {
-        let hosted = matches!(self.session_store, SessionStore::Hosted(_));
-        let mut through_shard = Vec::new();
-        for copy in page {
-            if self
-                .retained
-                .is_stale(tag, &copy.message.topic, copy.version)
-            {
-                continue;
-            }
-            if !self.client.may_receive(&copy.message.topic) {
-                self.client
-                    .message_dropped(&copy.message.topic, LossCause::Acl);
-                continue;
-            }
-            if hosted {
-                through_shard.push(copy);
-            } else {
-                self.send_retained(copy, queue_end)?;
-            }
-        }
-        if !through_shard.is_empty() {
-            let (at_most_once, copies) = through_shard
-                .into_iter()
-                .partition(|copy| copy.qos == Qos::AtMostOnce);
-            if let Some(read) = self.retained.reads.front_mut() {
-                read.delivering = true;
-                read.at_most_once = at_most_once;
-                read.queue_end = queue_end;
-            }
-            self.deliver_retained(tag, copies, false);
-        }
-        Ok(())
+        self.deliver()?;
+        Ok(None)
     }
 
     /// Saves the read positions when a read has to wait, since the connection may end meanwhile.
     fn save_positions(&mut self) {
         if !self.retained.unsaved.is_empty() {
-            // A fresh tag matches no read, so the response is ignored.
+            // A fresh tag matches no page, so the response is ignored.
             let tag = self.tag();
             self.deliver_retained(tag, Vec::new(), false);
         }
     }
 
-    fn send_retained(&mut self, copy: RetainedCopy, queue_end: u64) -> Result<(), End> {
-        let stored = StoredMessage {
-            id: 0,
-            message: copy.message,
-            expires_at: copy.expires_in_ms.map(clock::in_millis),
-            retained_version: Some(copy.version),
-        };
-        let delivery = Delivery {
-            body: Body::Here(Arc::new(stored)),
-            qos: copy.qos,
-            // Set regardless of Retain As Published [MQTT-3.3.1-8 of 3.1.1, section 3.3.1.3].
-            retain: true,
-            identifiers: copy.identifier.into_iter().collect(),
-            share: None,
-        };
-        match delivery.qos {
-            Qos::AtMostOnce => self.inform_sender(Input::StoredCopy {
-                delivery,
-                after: queue_end,
-            }),
-            Qos::AtLeastOnce | Qos::ExactlyOnce => {
-                self.apply_to_session(session::Input::Deliver(delivery))?
-            }
+    /// Notifies the session's shard and the sender that a read has ended.
+    fn report_end(&mut self, EndedRead { tag, has_found }: EndedRead) {
+        if self.retained.is_hosted() {
+            self.deliver_retained(tag, Vec::new(), true);
         }
-        self.send_due(None)
-    }
-
-    /// Ends a read whose retained messages were all sent.
-    fn end_retained_read(&mut self) {
-        let Some(read) = self.retained.reads.pop_front() else {
-            return;
-        };
-        if read.tracked_by_shard {
-            if self.retained.expected == 1 {
-                // The session clears its saved positions when the last read ends.
-                self.retained.unsaved.clear();
-            }
-            self.deliver_retained(read.tag, Vec::new(), true);
-        }
-        self.retained.done();
-        let (read, has_found) = (read.tag, read.has_found);
-        self.inform_sender(Input::ReadEnded { read, has_found });
+        self.inform_sender(Input::ReadEnded {
+            read: tag,
+            has_found,
+        });
     }
 
     fn deliver_retained(&mut self, tag: u64, copies: Vec<RetainedCopy>, last: bool) {

@@ -15,13 +15,14 @@ use session::{Input, Subscription};
 use crate::access::acl::Grant;
 use crate::api::activity::RefusedAction;
 use crate::base::clock;
+use crate::base::warning_limit::WarningLimit;
 use crate::cluster::overload::{Request, SessionKind};
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::reason_string;
-use crate::connection::refusal::{NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY};
-use crate::connection::retained::FilterRead;
+use crate::connection::refusal::{NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS};
+use crate::connection::retained::{FilterRead, filter_bytes};
 use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
 use crate::metrics::causes::{LossCause, Row};
@@ -34,8 +35,9 @@ mod unsubscribe;
 use pending::Pending;
 pub(super) use pending::PendingSubscriptions;
 
-/// Number of SUBSCRIBEs and UNSUBSCRIBEs in progress at which the connection stops reading.
-const PENDING_MAX: usize = 64;
+/// How many more filters than `mqtt.subscriptions_max` may wait for their retained messages. A read
+/// outlasts its subscription, and each SUBSCRIBE adds another.
+const EXTRA_WAITING_FILTERS_MAX: usize = 10_000;
 
 /// The remaining subscription quota while one SUBSCRIBE is processed.
 struct SubscriptionQuota {
@@ -44,6 +46,8 @@ struct SubscriptionQuota {
     repeatable: usize,
     /// Whether the quota may be insufficient, so that existing subscriptions must be looked up.
     is_scarce: bool,
+    /// How many more filters may wait for their retained messages.
+    reads_left: usize,
 }
 
 impl SubscriptionQuota {
@@ -60,12 +64,6 @@ impl SubscriptionQuota {
 }
 
 impl Connection {
-    /// Returns whether the limit on SUBSCRIBEs in progress is reached, including those that are
-    /// still reading retained messages.
-    pub(super) fn has_many_subscribes(&self) -> bool {
-        self.subscriptions.len().saturating_add(self.retained.len()) >= PENDING_MAX
-    }
-
     pub(super) fn on_subscribe(&mut self, subscribe: Subscribe) -> Result<(), End> {
         let mut reason_codes = Vec::with_capacity(subscribe.subscriptions.len());
         let mut accepted = Vec::new();
@@ -96,10 +94,8 @@ impl Connection {
             self.send_suback(packet_id, reason_codes);
             return Ok(());
         }
-        let wanted = self.wanted(&accepted);
-        let (reads_retained, mut from) = (wanted.is_some(), 0);
+        let (reads_retained, mut from) = (self.announce_read(tag, &accepted), 0);
         if reads_retained {
-            self.retained.expect(self.read_deadline());
             from = self
                 .session_store
                 .extent(&self.broker, &self.client, u64::MAX)
@@ -111,7 +107,8 @@ impl Connection {
             reason_codes,
             is_due: false,
             accepted: accepted.clone(),
-            wanted,
+            bytes: accepted.iter().map(|(it, _)| filter_bytes(it)).sum(),
+            reads_retained,
             from,
             ended: Vec::new(),
         };
@@ -146,29 +143,34 @@ impl Connection {
             })
     }
 
-    /// Returns the retained reads that a SUBSCRIBE requests, judging by the packet alone.
-    fn wanted(&mut self, accepted: &[(TopicFilter, Subscription)]) -> Option<Vec<FilterRead>> {
-        if !self.broker.config.mqtt.retain_available {
-            return None;
-        }
+    /// Announces the read of retained messages for the SUBSCRIBE with this tag, judging by the packet alone.
+    /// Returns whether there is one.
+    fn announce_read(&mut self, tag: u64, accepted: &[(TopicFilter, Subscription)]) -> bool {
         let mut wanted = Vec::new();
         // Iterate in reverse: if a filter appears twice, its last read is the one that counts.
         let mut again = BTreeSet::new();
         for (filter, subscription) in accepted.iter().rev() {
-            if let Some(mut read) = FilterRead::of(filter, subscription) {
-                read.outlasts(&again);
+            let handling = subscription.options.retain_handling;
+            if self.requests_retained(filter, handling) {
+                let mut read = FilterRead::new(filter.clone(), subscription);
+                read.is_repeated = again.contains(filter);
                 wanted.push(read);
             }
-            if subscription.options.retain_handling == RetainHandling::Send {
+            if handling == RetainHandling::Send {
                 again.insert(filter);
+                self.retained.record_subscribe(tag, filter);
             }
         }
-        wanted.reverse();
-        self.retained.repeat(&again);
-        for earlier in self.subscriptions.wanted() {
-            earlier.retain_mut(|wanted| wanted.outlasts(&again));
+        if wanted.is_empty() {
+            return false;
         }
-        Some(wanted).filter(|wanted| !wanted.is_empty())
+        wanted.reverse();
+        self.retained.announce(tag, wanted, self.read_deadline());
+        true
+    }
+
+    fn requests_retained(&self, filter: &TopicFilter, handling: RetainHandling) -> bool {
+        self.broker.config.mqtt.retain_available && FilterRead::is_requested(filter, handling)
     }
 
     /// Returns the session's remaining subscription quota.
@@ -180,13 +182,15 @@ impl Connection {
             SessionStore::Transient(session) => session.subscription_count(),
         };
         let max = self.broker.config.mqtt.subscriptions_max;
-        let left = usize::try_from(max)
-            .unwrap_or(usize::MAX)
-            .saturating_sub(known);
+        let max = usize::try_from(max).unwrap_or(usize::MAX);
+        let left = max.saturating_sub(known);
         SubscriptionQuota {
             left,
             repeatable: self.subscriptions.discarded.saturating_sub(known),
             is_scarce: requested > left,
+            reads_left: max
+                .saturating_add(EXTRA_WAITING_FILTERS_MAX)
+                .saturating_sub(self.retained.requested_filters()),
         }
     }
 
@@ -220,10 +224,15 @@ impl Connection {
         if !self.has_resources_for(filter, quota) {
             return self.reject_filter(filter, NO_RESOURCES);
         }
+        let reads = usize::from(self.requests_retained(filter, wanted.options.retain_handling));
+        if reads > quota.reads_left {
+            return self.reject_beyond_limit(filter, TOO_MANY_READS);
+        }
         let (registry, connection) = (&self.local.registry, self.client.holder.connection);
         if !quota.reserve(|| registry.subscription(connection, filter).is_some()) {
-            return self.reject_filter(filter, TOO_MANY);
+            return self.reject_beyond_limit(filter, TOO_MANY);
         }
+        quota.reads_left -= reads;
         // Never refused for its QoS [MQTT-3.2.2-10].
         match wanted.options.qos.min(config.max_qos) {
             Qos::AtMostOnce => ReasonCode::Success,
@@ -237,6 +246,19 @@ impl Connection {
         self.client
             .record_rejection(RefusedAction::Subscribe, Some(filter.as_str()), cause, None);
         reason_code
+    }
+
+    /// Rejects a filter and logs that, because few client libraries report the codes of a SUBACK.
+    fn reject_beyond_limit(&self, filter: &TopicFilter, cause: Row) -> ReasonCode {
+        static LIMIT: WarningLimit = WarningLimit::new();
+        if LIMIT.admits(self.arrived.into_std()) {
+            tracing::warn!(
+                client_id = self.client.client_id.as_str(),
+                reason = cause.text,
+                "subscription rejected; `holdfast refusals` lists all such clients"
+            );
+        }
+        self.reject_filter(filter, cause)
     }
 
     /// Returns whether memory and disk space allow a subscription. One that the session has or had
@@ -378,13 +400,10 @@ impl Connection {
         wait_until_seen(&self.broker, &self.local, change, waiter);
     }
 
-    /// Resumes these reads once every node that may accept a PUBLISH has seen their subscriptions.
-    /// The connection that subscribed may have ended before that.
-    pub(super) fn await_earlier_subscriptions(&mut self, wanted: Vec<FilterRead>) {
-        let tag = self.tag();
-        self.retained.resumed = Some(tag);
-        let earlier = Pending::Earlier { wanted };
-        self.subscriptions.pending.insert(tag, earlier);
+    /// Resumes the read with this tag once every node that may accept a PUBLISH has seen its
+    /// subscriptions. The connection that subscribed may have ended before that.
+    pub(super) fn await_earlier_subscriptions(&mut self, tag: u64) {
+        self.subscriptions.pending.insert(tag, Pending::Earlier);
         let shard = self.client.shard;
         // This node has applied the session's CONNECT and everything before it.
         let seen = self.local.routes.seen().subscription_index;
@@ -395,17 +414,16 @@ impl Connection {
     /// Starts the retained read once the change is visible everywhere. If there is nothing to read,
     /// sends SUBACK immediately.
     pub(super) fn on_visible(&mut self, tag: u64) {
-        match self.subscriptions.pending.get_mut(&tag) {
-            Some(Pending::Subscribe { wanted, .. }) => {
-                let wanted = wanted.take();
-                if !wanted.is_some_and(|wanted| self.begin_retained_read(tag, wanted)) {
+        match self.subscriptions.pending.get(&tag) {
+            Some(Pending::Subscribe { reads_retained, .. }) => {
+                let awaits_barriers = *reads_retained && self.begin_retained_read(tag);
+                if !awaits_barriers {
                     self.acknowledge_subscribe(tag);
                 }
             }
-            Some(Pending::Earlier { wanted }) => {
-                let wanted = mem::take(wanted);
+            Some(Pending::Earlier) => {
                 self.subscriptions.pending.remove(&tag);
-                self.begin_retained_read(tag, wanted);
+                self.begin_retained_read(tag);
             }
             Some(Pending::Replacement { .. } | Pending::Unsubscribe { .. }) | None => {}
         }

@@ -67,8 +67,6 @@ pub(super) struct Wire {
     pub(super) writer: Writer,
     /// Bytes read but not yet decoded.
     pub(super) input: BytesMut,
-    /// The bytes at the start of `input` that are whole packets without an acknowledgement.
-    pub(super) searched_bytes: usize,
     /// Bytes waiting to be written.
     pub(super) output: Output,
     /// Packets appended by `send` and not yet counted in the metrics.
@@ -83,8 +81,8 @@ pub(super) struct Wire {
     pub(super) last_packet: Instant,
     /// When bytes last arrived, even if they did not complete a packet.
     pub(super) last_bytes: Instant,
-    /// The bytes of the client's Topic Aliases that are charged with the buffers.
-    pub(super) alias_bytes: usize,
+    /// The bytes of Topic Aliases and of waiting retained reads, which are charged with the buffers.
+    pub(super) state_bytes: usize,
     /// The buffers' share of the node's buffer budget.
     pub(super) share: Share,
 }
@@ -96,7 +94,6 @@ impl Wire {
             reader,
             writer,
             input: BytesMut::new(),
-            searched_bytes: 0,
             output: Output::default(),
             packets_sent: PacketCounts::default(),
             decoder,
@@ -104,7 +101,7 @@ impl Wire {
             is_unwritable: false,
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
-            alias_bytes: 0,
+            state_bytes: 0,
             share: Share::new(budget),
         }
     }
@@ -112,10 +109,7 @@ impl Wire {
     /// Charges the buffers to the budget, and returns their total size. That includes shared
     /// payloads, which are charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let input = self.input.len();
-        self.share
-            .set_read_ahead(self.share.read_ahead().min(input));
-        let received = input.saturating_add(self.alias_bytes);
+        let received = self.input.len().saturating_add(self.state_bytes);
         self.share
             .set(received.saturating_add(self.output.own_bytes()));
         received.saturating_add(self.output.len())
@@ -131,11 +125,7 @@ impl Wire {
     /// # Errors
     /// The input cannot be decoded.
     pub(super) fn decode(&mut self) -> Result<Option<Packet>, codec::DecodeError> {
-        let before = self.input.len();
-        let decoded = self.decoder.decode(&mut self.input);
-        let consumed = before.saturating_sub(self.input.len());
-        self.searched_bytes = self.searched_bytes.saturating_sub(consumed);
-        decoded
+        self.decoder.decode(&mut self.input)
     }
 
     /// Appends a packet other than PUBLISH to the output buffer.

@@ -27,9 +27,6 @@ pub(crate) const LARGE_BYTES: usize = 1024;
 /// Cost of a queued message in addition to its content: its mail or queue entry, and part of its
 /// body.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
-/// Connections stop reading ahead at the budget divided by this number: exhausting the budget would close
-/// the consumers that their packets wait for.
-const READ_AHEAD_DIVISOR: usize = 16;
 /// Number of tasks that do a piece of broadcast work before all other tasks have a turn.
 const CONCURRENT_TURNS_MAX: usize = 32;
 
@@ -38,8 +35,6 @@ const CONCURRENT_TURNS_MAX: usize = 32;
 pub(crate) struct BufferBudget {
     max: AtomicUsize,
     used: AtomicUsize,
-    /// The part of `used` that connections have read while their next packet was waiting.
-    read_ahead: AtomicUsize,
     /// The payloads that connections are writing, each under two keys.
     payloads: Mutex<HashMap<PayloadKey, Weak<SharedPayload>>>,
     /// Shared by the fan-out queue and the connections that write a slice of a payload.
@@ -52,7 +47,6 @@ impl BufferBudget {
         Arc::new(Self {
             max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
-            read_ahead: AtomicUsize::new(0),
             payloads: Mutex::default(),
             turns: Semaphore::new(CONCURRENT_TURNS_MAX),
         })
@@ -70,13 +64,6 @@ impl BufferBudget {
     /// Returns the number of bytes in use.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether paused connections have read ahead by less than their allowance, and
-    /// less than half of the budget is in use.
-    pub(crate) fn allows_reading_ahead(&self) -> bool {
-        self.read_ahead.load(Ordering::Relaxed) < self.max() / READ_AHEAD_DIVISOR
-            && self.used() < self.max() / 2
     }
 
     /// Returns whether at least 75% of the budget is in use.
@@ -212,7 +199,6 @@ impl Drop for Kept {
 pub(crate) struct Share {
     budget: Arc<BufferBudget>,
     counted: usize,
-    read_ahead: usize,
 }
 
 impl Share {
@@ -221,29 +207,12 @@ impl Share {
         Self {
             budget: Arc::clone(budget),
             counted: 0,
-            read_ahead: 0,
         }
     }
 
     /// Returns the budget that this share belongs to.
     pub(crate) fn budget(&self) -> &Arc<BufferBudget> {
         &self.budget
-    }
-
-    /// Returns the part of the usage that was read ahead.
-    pub(crate) fn read_ahead(&self) -> usize {
-        self.read_ahead
-    }
-
-    /// Sets the part of the usage that was read ahead.
-    pub(crate) fn set_read_ahead(&mut self, bytes: usize) {
-        let before = std::mem::replace(&mut self.read_ahead, bytes);
-        if bytes != before {
-            // A decrease wraps around.
-            self.budget
-                .read_ahead
-                .fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
-        }
     }
 
     /// Sets the current usage. Small changes do not touch the shared counter.
@@ -269,7 +238,6 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         self.budget.give_back(self.counted);
-        self.set_read_ahead(0);
     }
 }
 
@@ -285,21 +253,6 @@ pub(crate) fn cost(messages: usize, bytes: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn reading_ahead_ends_at_its_allowance_and_at_half_of_the_budget() {
-        let budget = BufferBudget::new(1 << 20);
-        let (mut one, mut other) = (Share::new(&budget), Share::new(&budget));
-        one.set_read_ahead(40_000);
-        assert!(budget.allows_reading_ahead());
-        other.set_read_ahead(40_000);
-        assert!(!budget.allows_reading_ahead());
-        other.set_read_ahead(100);
-        drop(one);
-        assert!(budget.allows_reading_ahead());
-        other.set(1 << 19);
-        assert!(!budget.allows_reading_ahead());
-    }
 
     #[test]
     fn content_counts_once_until_its_last_reference_is_dropped() {

@@ -28,7 +28,7 @@ impl Progress {
         Mark::new(self.publishing.load(Relaxed))
     }
 
-    /// Returns a mark while the client could take another message.
+    /// Returns a mark unless the client itself delays its next message.
     pub(crate) fn receiving(&self) -> Option<Mark> {
         Mark::new(self.receiving.load(Relaxed))
     }

@@ -1,61 +1,61 @@
-//! The state of a connection's retained message reads: their filters, their positions, and the
+//! The state of a connection's retained message reads: their stages, their positions, and the
 //! positions not yet saved in the session. Performs no I/O.
+//!
+//! A read belongs to one SUBSCRIBE, and has its tag. Reads send their messages in the order of their
+//! tags, but one that matches nothing ends without waiting for the others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
 
-use codec::{Qos, RetainHandling, SubscriptionIdentifier, TopicFilter, TopicName};
-use raft_store::{Response, RetainedCopy, RetainedRest, ShardId};
-use session::Subscription;
+use codec::{TopicFilter, TopicName};
+use raft_store::{Response, RetainedRest, ShardId};
 use tokio::time::Instant;
 
+use super::filters::{FilterRead, Status, WaitingFilters};
+use super::pages::{PageInFlight, Round};
 use crate::delivery::mail::Mail;
 
 /// The pages of a read that take effect before the client's next PUBLISH or DISCONNECT.
 const PRECEDING_PAGES_MAX: u8 = 8;
 
-/// A filter whose retained messages are to be read.
-#[derive(Clone, Debug)]
-pub(crate) struct FilterRead {
-    pub(super) filter: TopicFilter,
-    pub(super) granted: Qos,
-    pub(super) identifier: Option<SubscriptionIdentifier>,
-    /// The position from which reading continues.
-    pub(super) rest: RetainedRest,
-    /// Whether the position is saved in the session. Cleared if a later SUBSCRIBE rereads the whole
-    /// filter.
-    pub(in crate::connection) is_saved: bool,
-    /// Whether an earlier connection of the session started this read.
-    pub(super) is_resumed: bool,
-    /// Whether the client has unsubscribed since. The read continues, because it was requested first.
-    pub(in crate::connection) is_unsubscribed: bool,
-}
-
 /// Read positions to save in the session, by filter; `None` marks a finished filter.
 pub(super) type ReadPositions = BTreeMap<TopicFilter, Option<RetainedRest>>;
 
-/// The reads of one connection, which run sequentially.
+/// A shard, and the topic after which a filter is read there.
+pub(super) type Position = (ShardId, Option<TopicName>);
+
+/// The reads of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct RetainedReads {
-    pub(super) reads: VecDeque<Read>,
-    /// Number of SUBSCRIBEs with an unfinished read, counted from before their subscriptions can
-    /// match.
-    pub(super) expected: usize,
+    /// The unfinished reads by tag, from before their subscriptions can match.
+    reads: BTreeMap<u64, Read>,
+    filters: WaitingFilters,
+    /// The read and the shard of each barrier that awaits a response, by the tag of the barrier.
+    barriers: BTreeMap<u64, (u64, ShardId)>,
+    /// When the SUBACK of a read is sent even if its barriers are pending.
+    suback_deadlines: BTreeMap<u64, Instant>,
+    /// The reads at [`Stage::Searching`].
+    searching: BTreeSet<u64>,
+    /// Whether the session is hosted, and so stores the positions.
+    is_hosted: bool,
+    /// For how long, and for how many more pages, the client's later messages wait for the reads.
+    precedence: Option<(Instant, u8)>,
+    /// What the oldest read waits for.
+    wait: ReadWait,
     /// Newest version of each retained message that was delivered live during the reads, and the last read
     /// whose stored copy it replaces.
     pub(super) live_versions: BTreeMap<TopicName, (u64, Option<u64>)>,
-    /// The tag of the read that an earlier connection left unfinished. The shard tracks few topics while a
-    /// read is paused, so the queued copies replace the stored ones of this read too.
-    pub(in crate::connection) resumed: Option<u64>,
     /// Size of `live_versions` at which it is pruned against the local replicas. Set to twice the
     /// size that remains after pruning.
     pub(super) live_versions_max: usize,
-    /// What the oldest read waits for.
-    pub(in crate::connection) wait: ReadWait,
-    /// For how long, and for how many more pages, the client's later messages wait for the reads.
-    pub(super) precedence: Option<(Instant, u8)>,
+    /// The tag of the read that an earlier connection left unfinished. The shard tracks few topics while a
+    /// read is paused, so the queued copies replace the stored ones of this read too.
+    pub(super) resumed: Option<u64>,
     /// Positions that are not yet saved in the hosted session.
     pub(super) unsaved: ReadPositions,
-    /// The read's current share of the session's queue.
+    /// The page that awaits the response of the session's shard.
+    pub(super) in_flight: Option<PageInFlight>,
+    /// The current share of the reads in the session's queue.
     pub(super) round: Round,
 }
 
@@ -71,19 +71,8 @@ pub(crate) enum ReadWait {
     FanOut,
     /// The client, to read its output.
     Output,
-    /// The client, to acknowledge messages.
-    Acknowledgements,
-}
-
-/// The pages that a read adds to the session's queue together. The next round starts when they have
-/// left it, so a read and a backlog share the client's capacity.
-#[derive(Debug, Default)]
-pub(super) struct Round {
-    /// Number and size of the messages that it may still add.
-    pub(super) left: u64,
-    pub(super) left_bytes: u64,
-    /// The position after its last page; `None` until that is known.
-    pub(super) end: Option<u64>,
+    /// The client, to read or acknowledge other messages. More of those may keep arriving.
+    Backlog,
 }
 
 /// The effect of a barrier response on the reads.
@@ -97,98 +86,89 @@ pub(crate) enum Barrier {
     Last { read: u64, newest: Vec<u64> },
 }
 
-/// The read for one SUBSCRIBE.
-#[derive(Debug)]
-pub(super) struct Read {
-    /// The tag of its SUBSCRIBE.
+/// A read that has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EndedRead {
     pub(super) tag: u64,
-    pub(super) filters: VecDeque<FilterRead>,
-    /// Barriers still awaiting a response, by tag.
-    pub(super) barriers: BTreeMap<u64, ShardId>,
-    /// When to send SUBACK even if barriers are pending; `None` once that has happened.
-    pub(super) suback_by: Option<Instant>,
-    /// The newest version to read, indexed by shard; 0 for shards without a barrier.
-    pub(super) newest: Vec<u64>,
-    /// Whether a page is in flight to the session's shard.
-    pub(super) delivering: bool,
-    /// QoS 0 copies of that page. They are sent after the session has saved the position behind
-    /// them, so that none is sent twice.
-    pub(super) at_most_once: Vec<RetainedCopy>,
-    /// The end of the session's queue before that page.
-    pub(super) queue_end: u64,
     /// Whether it has found a message.
     pub(super) has_found: bool,
-    /// Whether the session's shard tracks this read and must be notified when it ends.
-    pub(super) tracked_by_shard: bool,
 }
 
-impl FilterRead {
-    /// Returns the read for a subscription, before it is known whether the subscription already
-    /// existed. Returns `None` if nothing would be read in either case.
-    pub(crate) fn of(filter: &TopicFilter, subscription: &Subscription) -> Option<Self> {
-        let reads = match subscription.options.retain_handling {
-            RetainHandling::Send | RetainHandling::SendIfNew => !filter.is_shared(),
-            RetainHandling::DoNotSend => false,
-        };
-        reads.then(|| Self {
-            filter: filter.clone(),
-            granted: subscription.options.qos,
-            identifier: subscription.identifier,
-            rest: RetainedRest::default(),
-            is_saved: true,
-            is_resumed: false,
-            is_unsubscribed: false,
-        })
-    }
+/// The read for one SUBSCRIBE.
+#[derive(Debug)]
+struct Read {
+    stage: Stage,
+    filters: VecDeque<FilterRead>,
+    /// The newest version to read, indexed by shard; 0 for shards without a barrier.
+    newest: Vec<u64>,
+    has_found: bool,
+}
 
-    /// Returns the read that an earlier connection left unfinished.
-    pub(super) fn resumed(
-        filter: TopicFilter,
-        rest: RetainedRest,
-        subscription: &Subscription,
-    ) -> Self {
-        Self {
-            filter,
-            granted: subscription.options.qos,
-            identifier: subscription.identifier,
-            rest,
-            is_saved: true,
-            is_resumed: true,
-            is_unsubscribed: false,
-        }
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The subscriptions are not visible on every node yet.
+    Announced,
+    /// This many barriers await a response.
+    Barriers(usize),
+    /// This many filters at the front have yet to be checked for whether they match anything.
+    Searching(usize),
+    /// The filters are read when it is their turn.
+    Reading,
+}
 
-    /// Returns whether to continue this read when a new SUBSCRIBE rereads the filters in `again`. A
-    /// resumed read is dropped, because many clients subscribe on every connect and then receive
-    /// everything anyway.
-    pub(crate) fn outlasts(&mut self, again: &BTreeSet<&TopicFilter>) -> bool {
-        let is_repeated = again.contains(&self.filter);
-        self.is_saved &= !is_repeated;
-        !(is_repeated && self.is_resumed)
-    }
-
-    /// Detaches the read from its subscription if that is among `gone`, and returns whether it is.
-    pub(crate) fn detach(&mut self, gone: &BTreeSet<&TopicFilter>) -> bool {
-        let is_gone = gone.contains(&self.filter);
-        self.is_unsubscribed |= is_gone;
-        self.is_saved &= !is_gone;
-        is_gone
-    }
-
-    /// The filter of the subscription that this read is for.
-    pub(crate) fn filter(&self) -> &TopicFilter {
-        &self.filter
-    }
-
-    pub(super) fn is_for_one_topic(&self) -> Option<TopicName> {
-        TopicName::try_from(self.filter.as_str()).ok()
+impl ReadWait {
+    fn depends_on_client(self) -> bool {
+        matches!(self, Self::Output | Self::Backlog)
     }
 }
 
 impl RetainedReads {
-    /// Returns the number of SUBSCRIBEs with an unfinished read.
-    pub(crate) fn len(&self) -> usize {
-        self.reads.len().max(self.expected)
+    /// Creates the reads of a hosted session, which stores their positions.
+    pub(crate) fn hosted() -> Self {
+        Self {
+            is_hosted: true,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_hosted(&self) -> bool {
+        self.is_hosted
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.reads.is_empty()
+    }
+
+    /// Returns the number of filters that this connection has requested, and has yet to read.
+    pub(crate) fn requested_filters(&self) -> usize {
+        self.filters.requested()
+    }
+
+    /// Returns the memory of the filters that have yet to be read.
+    pub(crate) fn bytes(&self) -> usize {
+        self.filters.bytes()
+    }
+
+    /// Returns whether the reads may have yet to deliver a topic. A page in flight may have any.
+    pub(crate) fn may_deliver(&self, topic: &str) -> bool {
+        self.is_delivering() || self.filters.matches(topic)
+    }
+
+    /// Returns whether a page is in flight to the session's shard, so that it has no positions yet.
+    pub(crate) fn is_delivering(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    pub(crate) fn wait(&self) -> ReadWait {
+        self.wait
+    }
+
+    /// Records what the oldest read waits for. The client's packets never wait for the client itself.
+    pub(crate) fn set_wait(&mut self, wait: ReadWait) {
+        self.wait = wait;
+        if wait.depends_on_client() {
+            self.precedence = None;
+        }
     }
 
     /// Returns until when the client's later messages wait for the reads, if they do.
@@ -196,75 +176,140 @@ impl RetainedReads {
         self.precedence.map(|(until, _)| until)
     }
 
-    /// Returns whether a read with a lower tag is unfinished, and can finish without acknowledgements.
+    /// Returns whether a read with a lower tag is unfinished, and waits neither for other messages nor
+    /// for an unreachable shard.
     pub(crate) fn precedes(&self, tag: u64) -> bool {
-        let is_overdue = |read: &Read| read.suback_by.is_none() && !read.barriers.is_empty();
-        self.wait != ReadWait::Acknowledgements
-            && !self.reads.iter().any(is_overdue)
-            && self.reads.iter().any(|read| read.tag < tag)
-    }
-
-    /// Returns the filters that have yet to be read.
-    pub(crate) fn filters(&mut self) -> impl Iterator<Item = &mut FilterRead> {
-        self.reads.iter_mut().flat_map(|read| &mut read.filters)
-    }
-
-    /// Returns whether a page is in flight to the session's shard, so that it has no positions yet.
-    pub(crate) fn is_delivering(&self) -> bool {
-        self.reads.front().is_some_and(|read| read.delivering)
+        let is_overdue = |(read, _): &(u64, ShardId)| !self.suback_deadlines.contains_key(read);
+        self.wait != ReadWait::Backlog
+            && self.reads.range(..tag).next().is_some()
+            && !self.barriers.values().any(is_overdue)
     }
 
     /// Announces a read. Versions of live messages are recorded from now on. The client's later messages
     /// wait for its first pages, at most `until`.
-    pub(crate) fn expect(&mut self, until: Instant) {
-        self.precedence = Some((until, PRECEDING_PAGES_MAX));
-        self.expected = self.expected.saturating_add(1);
+    pub(crate) fn announce(&mut self, tag: u64, filters: Vec<FilterRead>, until: Instant) {
+        for filter in &filters {
+            self.filters.add(filter);
+        }
+        let read = Read {
+            stage: Stage::Announced,
+            filters: filters.into(),
+            newest: Vec::new(),
+            has_found: false,
+        };
+        self.reads.insert(tag, read);
+        if !self.wait.depends_on_client() {
+            self.precedence = Some((until, PRECEDING_PAGES_MAX));
+        }
     }
 
-    /// Ends an announced read, whether it finished or had nothing to read.
-    pub(super) fn done(&mut self) {
-        self.expected = self.expected.saturating_sub(1);
-        if self.expected == 0 {
-            self.live_versions = BTreeMap::new();
-            self.live_versions_max = 0;
-            self.precedence = None;
+    /// Records that the SUBSCRIBE with this tag reads a filter from the start.
+    pub(crate) fn record_subscribe(&mut self, tag: u64, filter: &TopicFilter) {
+        self.filters.record_subscribe(tag, filter);
+        self.unsaved.remove(filter);
+    }
+
+    /// Records the UNSUBSCRIBE with this tag, and returns whether the filter has yet to be read.
+    pub(crate) fn record_unsubscribe(&mut self, tag: u64, filter: &TopicFilter) -> bool {
+        self.unsaved.remove(filter);
+        self.filters.record_unsubscribe(tag, filter)
+    }
+
+    /// Returns whether a read may continue for a subscription that was removed.
+    pub(crate) fn may_read_unsubscribed(&self) -> bool {
+        let oldest = self.reads.keys().next();
+        oldest.is_some_and(|tag| self.filters.has_unsubscribe_after(*tag))
+    }
+
+    /// Removes filters from an announced read.
+    pub(crate) fn skip(&mut self, tag: u64, skipped: &BTreeSet<&TopicFilter>) {
+        let Some(read) = self.reads.get_mut(&tag) else {
+            return;
+        };
+        read.filters.retain(|wanted| {
+            let is_skipped = skipped.contains(&wanted.filter);
+            if is_skipped {
+                self.filters.remove(wanted);
+            }
+            !is_skipped
+        });
+    }
+
+    /// Returns the filters of a read that no later packet has affected.
+    pub(crate) fn current_filters(&self, tag: u64) -> impl Iterator<Item = &TopicFilter> {
+        self.filters_of(tag)
+            .filter(move |wanted| self.filters.status(tag, wanted).is_saved)
+            .map(|wanted| &wanted.filter)
+    }
+
+    pub(super) fn filters_of(&self, tag: u64) -> impl Iterator<Item = &FilterRead> {
+        let read = self.reads.get(&tag);
+        read.into_iter().flat_map(|read| &read.filters)
+    }
+
+    /// Records the barriers of an announced read, by their tags. Its SUBACK waits for them until
+    /// `suback_by`.
+    pub(super) fn await_barriers(
+        &mut self,
+        tag: u64,
+        barriers: &[(u64, ShardId)],
+        shard_count: usize,
+        suback_by: Instant,
+    ) {
+        let Some(read) = self.reads.get_mut(&tag) else {
+            return;
+        };
+        if barriers.is_empty() {
+            return self.start(tag);
         }
+        read.stage = Stage::Barriers(barriers.len());
+        read.newest = vec![0; shard_count];
+        for (barrier, shard) in barriers {
+            self.barriers.insert(*barrier, (tag, *shard));
+        }
+        self.suback_deadlines.insert(tag, suback_by);
     }
 
     /// Records a barrier response with the shard's newest retained version.
-    pub(crate) fn barrier_completed(&mut self, tag: u64, version: u64) -> Barrier {
-        for read in &mut self.reads {
-            let Some(shard) = read.barriers.remove(&tag) else {
-                continue;
-            };
-            if let Some(newest) = read.newest.get_mut(usize::from(shard.0)) {
-                *newest = version;
-            }
-            if !read.barriers.is_empty() {
-                return Barrier::OneOfSeveral;
-            }
-            read.begin(&mut self.unsaved);
-            return Barrier::Last {
-                read: read.tag,
-                newest: read.newest.clone(),
-            };
+    pub(crate) fn barrier_completed(&mut self, barrier: u64, version: u64) -> Barrier {
+        let Some((tag, shard)) = self.barriers.remove(&barrier) else {
+            return Barrier::Unknown;
+        };
+        let Some(read) = self.reads.get_mut(&tag) else {
+            return Barrier::Unknown;
+        };
+        if let Some(newest) = read.newest.get_mut(usize::from(shard.0)) {
+            *newest = version;
         }
-        Barrier::Unknown
+        if let Stage::Barriers(pending @ 2..) = read.stage {
+            read.stage = Stage::Barriers(pending - 1);
+            return Barrier::OneOfSeveral;
+        }
+        let newest = read.newest.clone();
+        self.start(tag);
+        Barrier::Last { read: tag, newest }
     }
 
-    /// Returns when the next SUBACK must be sent even if a shard has not responded.
-    pub(crate) fn suback_by(&self) -> Option<Instant> {
-        let mut waiting = self.reads.iter().filter(|read| !read.barriers.is_empty());
-        waiting.find_map(|read| read.suback_by)
-    }
-
-    /// Clears that deadline and returns the tag of its SUBSCRIBE.
-    pub(super) fn take_overdue(&mut self) -> Option<u64> {
-        let mut waiting = self.reads.iter_mut();
-        waiting.find_map(|read| {
-            let is_due = !read.barriers.is_empty() && read.suback_by.take().is_some();
-            is_due.then_some(read.tag)
-        })
+    /// Starts a read after all barriers have completed. A resumed filter keeps the barriers of the
+    /// earlier connection, because the session has already received newer versions live.
+    fn start(&mut self, tag: u64) {
+        let Some(read) = self.reads.get_mut(&tag) else {
+            return;
+        };
+        let newest = mem::take(&mut read.newest);
+        for wanted in &mut read.filters {
+            if !wanted.rest.newest.is_empty() {
+                continue;
+            }
+            wanted.rest.newest.clone_from(&newest);
+            if self.is_hosted && self.filters.status(tag, wanted).is_saved {
+                let rest = wanted.rest.clone();
+                self.unsaved.insert(wanted.filter.clone(), Some(rest));
+            }
+        }
+        read.stage = Stage::Searching(read.filters.len());
+        self.searching.insert(tag);
+        self.suback_deadlines.remove(&tag);
     }
 
     /// Records barrier responses in mail that is otherwise skipped because the connection is
@@ -280,57 +325,127 @@ impl RetainedReads {
         }
     }
 
-    /// Discards the unsaved positions of these filters.
-    pub(crate) fn forget_positions(&mut self, filters: &BTreeSet<&TopicFilter>) {
-        self.unsaved.retain(|filter, _| !filters.contains(filter));
+    /// Returns when the next SUBACK must be sent even if a shard has not responded.
+    pub(crate) fn suback_by(&self) -> Option<Instant> {
+        self.suback_deadlines.values().min().copied()
     }
 
-    /// Records that the oldest read has found a page of this many messages and bytes.
-    pub(super) fn record_page(&mut self, messages: usize, bytes: u64) {
-        self.round.left = self
-            .round
-            .left
-            .saturating_sub(u64::try_from(messages).unwrap_or(0));
-        self.round.left_bytes = self.round.left_bytes.saturating_sub(bytes);
-        self.round.end = None;
-        self.precedence = self
-            .precedence
-            .and_then(|(until, pages)| Some((until, pages.checked_sub(1)?)));
-        if let Some(read) = self.reads.front_mut() {
-            read.has_found = true;
+    /// Returns the tag of a SUBSCRIBE whose deadline has passed, once.
+    pub(super) fn take_overdue(&mut self, now: Instant) -> Option<u64> {
+        let mut deadlines = self.suback_deadlines.iter();
+        let (&tag, _) = deadlines.find(|(_, deadline)| **deadline <= now)?;
+        self.suback_deadlines.remove(&tag);
+        Some(tag)
+    }
+
+    /// Returns whether a started read has filters that were not checked for matches.
+    pub(super) fn is_searching(&self) -> bool {
+        !self.searching.is_empty()
+    }
+
+    /// Checks the next such filter, and finishes it unless it `may_match`. Ends and returns a read that
+    /// has no filter left.
+    pub(super) fn search(
+        &mut self,
+        may_match: impl FnOnce(&TopicFilter) -> bool,
+    ) -> Option<EndedRead> {
+        let tag = *self.searching.first()?;
+        let read = self.reads.get_mut(&tag)?;
+        if let Stage::Searching(unchecked @ 1..) = read.stage {
+            read.stage = Stage::Searching(unchecked - 1);
+            let wanted = read.filters.pop_front()?;
+            if !self.filters.status(tag, &wanted).is_replaced && may_match(&wanted.filter) {
+                // The filters are in their original order again when all have been checked.
+                read.filters.push_back(wanted);
+            } else {
+                self.finish_filter(tag, wanted);
+            }
+            return None;
         }
-    }
-
-    /// Updates existing reads when a new SUBSCRIBE rereads these filters from the start.
-    pub(crate) fn repeat(&mut self, filters: &BTreeSet<&TopicFilter>) {
-        for read in &mut self.reads {
-            read.filters.retain_mut(|wanted| wanted.outlasts(filters));
+        self.searching.remove(&tag);
+        if read.filters.is_empty() {
+            return self.end(tag);
         }
-        self.forget_positions(filters);
+        read.filters.shrink_to_fit();
+        read.stage = Stage::Reading;
+        None
     }
 
-    /// Advances the first filter of the first read to `next`, or finishes it if `next` is `None`.
-    pub(super) fn advance(&mut self, next: Option<(ShardId, Option<TopicName>)>) {
-        let Some(read) = self.reads.front_mut() else {
+    /// Returns the tag of the oldest read if it may send its messages.
+    pub(super) fn next_read(&self) -> Option<u64> {
+        let (tag, read) = self.reads.first_key_value()?;
+        (read.stage == Stage::Reading && !self.is_delivering()).then_some(*tag)
+    }
+
+    /// Returns the filters that may be read now, in order, each with the tag of its read.
+    pub(super) fn next_filters(&self) -> impl Iterator<Item = (u64, &FilterRead, Status)> {
+        let reads = self.reads.iter();
+        let ready = reads.take_while(|(_, read)| read.stage == Stage::Reading);
+        ready.flat_map(move |(tag, read)| {
+            let filters = read.filters.iter();
+            filters.map(move |wanted| (*tag, wanted, self.filters.status(*tag, wanted)))
+        })
+    }
+
+    /// Advances the first filter of a read to `next`, or finishes the filter if `next` is `None`.
+    pub(super) fn advance(&mut self, tag: u64, next: Option<Position>, has_found: bool) {
+        let Some(read) = self.reads.get_mut(&tag) else {
             return;
         };
+        read.has_found |= has_found;
         let Some(mut wanted) = read.filters.pop_front() else {
             return;
         };
-        let is_saved = read.tracked_by_shard && wanted.is_saved;
         let Some((shard, after)) = next else {
-            if is_saved {
-                self.unsaved.insert(wanted.filter, None);
-            }
-            return;
+            return self.finish_filter(tag, wanted);
         };
         wanted.rest.shard = shard;
         wanted.rest.after = after;
-        if is_saved {
+        if self.is_hosted && self.filters.status(tag, &wanted).is_saved {
             let rest = wanted.rest.clone();
             self.unsaved.insert(wanted.filter.clone(), Some(rest));
         }
         read.filters.push_front(wanted);
+    }
+
+    fn finish_filter(&mut self, tag: u64, wanted: FilterRead) {
+        let is_saved = self.is_hosted && self.filters.status(tag, &wanted).is_saved;
+        self.filters.remove(&wanted);
+        if is_saved {
+            self.unsaved.insert(wanted.filter, None);
+        }
+    }
+
+    /// Counts a page with messages toward those that the client's later messages wait for.
+    pub(super) fn count_page(&mut self) {
+        self.precedence = match self.precedence {
+            Some((until, pages @ 1..)) => Some((until, pages - 1)),
+            Some((_, 0)) | None => None,
+        };
+    }
+
+    /// Ends and returns the oldest read if all of its messages were sent.
+    pub(super) fn end_if_sent(&mut self) -> Option<EndedRead> {
+        let tag = self.next_read()?;
+        if self.filters_of(tag).next().is_some() {
+            return None;
+        }
+        self.end(tag)
+    }
+
+    fn end(&mut self, tag: u64) -> Option<EndedRead> {
+        let has_found = self.reads.remove(&tag)?.has_found;
+        if self.reads.is_empty() {
+            // The session clears its positions when the last read ends. An empty map keeps some memory,
+            // and the connection may go idle.
+            *self = Self {
+                is_hosted: self.is_hosted,
+                resumed: self.resumed,
+                round: mem::take(&mut self.round),
+                ..Self::default()
+            };
+        }
+        Some(EndedRead { tag, has_found })
     }
 
     /// Returns whether the read with this tag must skip a retained copy.
@@ -341,71 +456,57 @@ impl RetainedReads {
     }
 }
 
-impl Read {
-    /// Starts the read after all barriers have completed. A resumed filter keeps the barriers of
-    /// the earlier connection, because the session has already received newer versions live.
-    fn begin(&mut self, unsaved: &mut ReadPositions) {
-        for wanted in &mut self.filters {
-            if !wanted.rest.newest.is_empty() {
-                continue;
-            }
-            wanted.rest.newest = self.newest.clone();
-            if self.tracked_by_shard && wanted.is_saved {
-                unsaved.insert(wanted.filter.clone(), Some(wanted.rest.clone()));
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::connection::retained::filters::tests::{filter, requested, resumed};
 
     fn topic(text: &str) -> TopicName {
         TopicName::try_from(text).unwrap()
     }
 
-    fn wanted(text: &str) -> FilterRead {
-        FilterRead {
-            filter: TopicFilter::try_from(text).unwrap(),
-            granted: Qos::AtLeastOnce,
-            identifier: None,
-            rest: RetainedRest::default(),
-            is_saved: true,
-            is_resumed: false,
-            is_unsubscribed: false,
-        }
+    fn announce(reads: &mut RetainedReads, tag: u64, filters: &[&str]) {
+        let filters = filters.iter().map(|text| requested(text));
+        reads.announce(tag, filters.collect(), Instant::now());
     }
 
-    fn read(tag: u64, filters: &[&str], barriers: &[u64]) -> Read {
-        Read {
-            tag,
-            filters: filters.iter().map(|text| wanted(text)).collect(),
-            barriers: barriers.iter().map(|tag| (*tag, ShardId(0))).collect(),
-            suback_by: Some(Instant::now()),
-            newest: vec![0; 2],
-            delivering: false,
-            at_most_once: Vec::new(),
-            queue_end: 0,
-            has_found: false,
-            tracked_by_shard: true,
+    /// Searches all started reads, in which only filters that start with `none` match nothing. Returns
+    /// the reads that have ended.
+    fn search(reads: &mut RetainedReads) -> Vec<u64> {
+        let mut ended = Vec::new();
+        while reads.is_searching() {
+            let read = reads.search(|filter| !filter.as_str().starts_with("none"));
+            ended.extend(read.map(|read| read.tag));
         }
+        ended
+    }
+
+    /// Takes a read through its barrier and its search.
+    fn start(reads: &mut RetainedReads, tag: u64, filters: &[&str]) -> Vec<u64> {
+        announce(reads, tag, filters);
+        reads.await_barriers(tag, &[(tag + 100, ShardId(0))], 1, Instant::now());
+        reads.barrier_completed(tag + 100, 1);
+        search(reads)
+    }
+
+    fn next_filters(reads: &RetainedReads) -> Vec<(u64, &str)> {
+        let filters = reads.next_filters();
+        Vec::from_iter(filters.map(|(tag, wanted, _)| (tag, wanted.filter.as_str())))
     }
 
     #[test]
     fn a_retained_copy_is_stale_unless_newer_than_the_live_one() {
         let mut reads = RetainedReads::default();
-        reads.expect(Instant::now());
+        start(&mut reads, 5, &["a"]);
         reads.live_versions.insert(topic("a"), (7, Some(5)));
         assert!(reads.is_stale(5, &topic("a"), 6) && reads.is_stale(5, &topic("a"), 7));
         assert!(!reads.is_stale(5, &topic("a"), 8) && !reads.is_stale(5, &topic("b"), 1));
-        reads.expect(Instant::now());
-        reads.done();
-        assert!(
-            reads.is_stale(5, &topic("a"), 7),
-            "another read is in progress"
-        );
-        reads.done();
+        assert_eq!(start(&mut reads, 6, &["none"]), [6]);
+        assert!(reads.is_stale(5, &topic("a"), 7), "a read is in progress");
+        reads.advance(5, None, true);
+        assert!(reads.end_if_sent().is_some());
         assert!(!reads.is_stale(5, &topic("a"), 7));
     }
 
@@ -421,131 +522,142 @@ mod tests {
 
     #[test]
     fn a_read_starts_when_all_barriers_have_completed() {
-        let mut reads = RetainedReads::default();
-        reads.reads.push_back(read(5, &["#"], &[6, 7]));
+        let mut reads = RetainedReads::hosted();
+        announce(&mut reads, 5, &["#"]);
+        reads.await_barriers(5, &[(6, ShardId(0)), (7, ShardId(1))], 2, Instant::now());
         assert_eq!(reads.barrier_completed(5, 0), Barrier::Unknown);
         assert_eq!(reads.barrier_completed(7, 3), Barrier::OneOfSeveral);
-        assert!(!reads.reads[0].barriers.is_empty() && reads.unsaved.is_empty());
+        assert!(!reads.is_searching() && reads.unsaved.is_empty());
+        let newest = vec![9, 3];
         assert_eq!(
             reads.barrier_completed(6, 9),
-            Barrier::Last {
-                read: 5,
-                newest: vec![9, 0]
-            }
+            Barrier::Last { read: 5, newest }
         );
-        assert!(reads.reads[0].barriers.is_empty());
-        assert_eq!(reads.reads[0].filters[0].rest.newest, [9, 0]);
         assert_eq!(reads.barrier_completed(6, 9), Barrier::Unknown);
-        let rest = reads.unsaved[wanted("#").filter()].as_ref();
-        assert_eq!(rest.unwrap().newest, [9, 0], "the position must be saved");
+        assert_eq!(reads.suback_by(), None);
+        let rest = reads.unsaved[&filter("#")].as_ref();
+        assert_eq!(rest.unwrap().newest, [9, 3], "the position must be saved");
     }
 
     #[test]
     fn a_suback_is_sent_when_its_barrier_times_out() {
-        let mut reads = RetainedReads::default();
-        reads.reads.extend([
-            read(1, &["a"], &[]),
-            read(2, &["b"], &[8]),
-            read(3, &["c"], &[9]),
-        ]);
-        assert!(reads.suback_by().is_some());
-        assert_eq!(
-            [reads.take_overdue(), reads.take_overdue()],
-            [Some(2), Some(3)]
-        );
-        assert_eq!((reads.suback_by(), reads.take_overdue()), (None, None));
-        assert_eq!(
-            reads.barrier_completed(8, 1),
-            Barrier::Last {
-                read: 2,
-                newest: vec![1, 0]
-            },
-            "the read still starts"
-        );
+        let (mut reads, now) = (RetainedReads::default(), Instant::now());
+        let later = now + Duration::from_secs(1);
+        for (tag, deadline) in [(2, now), (3, later)] {
+            announce(&mut reads, tag, &["a"]);
+            reads.await_barriers(tag, &[(tag + 6, ShardId(0))], 1, deadline);
+        }
+        assert!(reads.precedes(4));
+        assert_eq!(reads.suback_by(), Some(now));
+        assert_eq!(reads.take_overdue(now), Some(2));
+        assert_eq!(reads.take_overdue(now), None);
+        assert_eq!(reads.suback_by(), Some(later));
+        assert!(!reads.precedes(4), "its shard is unreachable");
+        let started = Barrier::Last {
+            read: 2,
+            newest: vec![1],
+        };
+        assert_eq!(reads.barrier_completed(8, 1), started);
     }
 
     #[test]
     fn a_resumed_read_keeps_its_original_barriers() {
+        let mut reads = RetainedReads::hosted();
+        let filters = vec![resumed("#", &[4, 4]), resumed("a", &[])];
+        reads.announce(5, filters, Instant::now());
+        reads.await_barriers(5, &[(6, ShardId(0))], 2, Instant::now());
+        reads.barrier_completed(6, 9);
+        let newest = reads.filters_of(5).map(|it| it.rest.newest.clone());
+        assert_eq!(Vec::from_iter(newest), [[4, 4], [9, 0]]);
+        assert_eq!(Vec::from_iter(reads.unsaved.keys()), [&filter("a")]);
+    }
+
+    #[test]
+    fn a_read_that_matches_nothing_ends_behind_one_that_waits() {
+        let mut reads = RetainedReads::hosted();
+        assert!(start(&mut reads, 1, &["a", "none/1", "b"]).is_empty());
+        reads.set_wait(ReadWait::Backlog);
+        assert_eq!(start(&mut reads, 2, &["none/2", "none/3"]), [2]);
+        assert!(start(&mut reads, 3, &["c"]).is_empty());
+        assert_eq!(next_filters(&reads), [(1, "a"), (1, "b"), (3, "c")]);
+        assert_eq!(reads.requested_filters(), 3);
+        assert_eq!(reads.unsaved[&filter("none/2")], None);
+    }
+
+    #[test]
+    fn reads_send_their_messages_in_the_order_of_their_subscribes() {
         let mut reads = RetainedReads::default();
-        let mut resumed = read(5, &["#", "a"], &[6]);
-        resumed.filters[0].rest.newest = vec![4, 4];
-        reads.reads.push_back(resumed);
-        assert_eq!(
-            reads.barrier_completed(6, 9),
-            Barrier::Last {
-                read: 5,
-                newest: vec![9, 0]
-            }
-        );
-        let newest = |index: usize| reads.reads[0].filters[index].rest.newest.clone();
-        assert_eq!([newest(0), newest(1)], [[4, 4], [9, 0]]);
-        let unsaved: Vec<&str> = reads.unsaved.keys().map(|filter| filter.as_str()).collect();
-        assert_eq!(unsaved, ["a"]);
+        start(&mut reads, 1, &["a"]);
+        announce(&mut reads, 2, &["b"]);
+        start(&mut reads, 3, &["c"]);
+        assert_eq!(next_filters(&reads), [(1, "a")]);
+        assert_eq!(reads.end_if_sent(), None);
+        reads.advance(1, None, true);
+        let ended = EndedRead {
+            tag: 1,
+            has_found: true,
+        };
+        assert_eq!(reads.end_if_sent(), Some(ended));
+        assert_eq!(reads.next_read(), None);
     }
 
     #[test]
     fn an_unsubscribed_filter_is_still_read_but_its_position_is_not_saved() {
-        let mut reads = RetainedReads::default();
-        reads.reads.push_back(read(1, &["a/+", "b"], &[]));
-        let gone = wanted("a/+");
-        let detached = reads
-            .filters()
-            .map(|it| it.detach(&BTreeSet::from([gone.filter()])));
-        assert_eq!(Vec::from_iter(detached), [true, false]);
-        reads.advance(Some((ShardId(1), Some(topic("a/b")))));
-        assert_eq!((reads.reads[0].filters.len(), reads.unsaved.len()), (2, 0));
+        let mut reads = RetainedReads::hosted();
+        start(&mut reads, 1, &["a/+"]);
+        assert!(!reads.may_read_unsubscribed());
+        assert!(reads.record_unsubscribe(2, &filter("a/+")));
+        reads.advance(1, Some((ShardId(1), Some(topic("a/b")))), true);
+        assert_eq!(next_filters(&reads), [(1, "a/+")]);
+        assert!(reads.unsaved.is_empty() && reads.may_read_unsubscribed());
         assert!(reads.precedes(2) && !reads.precedes(1));
-        reads.wait = ReadWait::Acknowledgements;
+        reads.set_wait(ReadWait::Backlog);
         assert!(!reads.precedes(2));
     }
 
     #[test]
     fn later_messages_wait_only_for_the_first_pages() {
         let mut reads = RetainedReads::default();
-        reads.expect(Instant::now());
+        announce(&mut reads, 1, &["a"]);
         for _ in 0..=PRECEDING_PAGES_MAX {
             assert!(reads.precedes_until().is_some());
-            reads.record_page(1, 1);
+            reads.count_page();
         }
         assert_eq!(reads.precedes_until(), None);
+    }
+
+    #[test]
+    fn later_messages_never_wait_for_a_read_that_waits_for_the_client() {
+        for wait in [ReadWait::Output, ReadWait::Backlog] {
+            let mut reads = RetainedReads::default();
+            start(&mut reads, 1, &["a"]);
+            reads.set_wait(wait);
+            assert_eq!(reads.precedes_until(), None);
+            announce(&mut reads, 2, &["b"]);
+            assert_eq!(reads.precedes_until(), None);
+        }
     }
 
     /// The session must keep the position of the later read, which starts from the beginning.
     #[test]
     fn the_position_of_a_superseded_read_is_not_saved() {
-        let mut reads = RetainedReads::default();
-        reads.reads.push_back(read(1, &["a", "b"], &[]));
-        reads.advance(Some((ShardId(1), None)));
-        reads.repeat(&BTreeSet::from([wanted("a").filter()]));
-        assert!(reads.unsaved.is_empty());
-        reads.advance(None);
-        assert!(reads.unsaved.is_empty());
-        reads.advance(None);
-        assert_eq!(reads.unsaved[wanted("b").filter()], None);
+        let mut reads = RetainedReads::hosted();
+        start(&mut reads, 1, &["a", "b"]);
+        reads.record_subscribe(2, &filter("a"));
+        reads.advance(1, None, true);
+        assert!(!reads.unsaved.contains_key(&filter("a")));
+        reads.advance(1, None, true);
+        assert_eq!(reads.unsaved[&filter("b")], None);
     }
 
     #[test]
-    fn a_resumed_read_is_dropped_when_its_filter_is_reread() {
-        let mut reads = RetainedReads::default();
-        let mut resumed = read(1, &["a", "b"], &[]);
-        resumed
-            .filters
-            .iter_mut()
-            .for_each(|wanted| wanted.is_resumed = true);
-        reads.reads.push_back(resumed);
-        reads.repeat(&BTreeSet::from([wanted("a").filter()]));
-        let left: Vec<&str> = reads.reads[0]
-            .filters
-            .iter()
-            .map(|w| w.filter.as_str())
-            .collect();
-        assert_eq!(left, ["b"]);
-    }
-
-    #[test]
-    fn a_filter_without_wildcard_is_for_one_topic() {
-        assert_eq!(wanted("a/b").is_for_one_topic(), Some(topic("a/b")));
-        assert!(wanted("a/+").is_for_one_topic().is_none());
-        assert!(wanted("#").is_for_one_topic().is_none());
+    fn a_resumed_read_is_dropped_when_its_filter_is_read_again() {
+        let mut reads = RetainedReads::hosted();
+        let filters = vec![resumed("a", &[1]), resumed("b", &[1])];
+        reads.announce(1, filters, Instant::now());
+        reads.record_subscribe(2, &filter("a"));
+        reads.await_barriers(1, &[], 1, Instant::now());
+        search(&mut reads);
+        assert_eq!(next_filters(&reads), [(1, "b")]);
     }
 }

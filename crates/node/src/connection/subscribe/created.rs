@@ -19,15 +19,9 @@ impl Connection {
         existed: &[bool],
     ) -> Vec<(TopicFilter, Subscription)> {
         // With Retain As Published, the sender would take the copy of an earlier read for a live one.
-        let mut reads = self
-            .retained
-            .filters()
-            .chain(self.subscriptions.wanted().flatten());
-        let has_earlier_copies = reads.any(|read| read.is_unsubscribed);
-        drop(reads);
+        let has_earlier_copies = self.retained.may_read_unsubscribed();
         let Some(Pending::Subscribe {
             accepted,
-            wanted,
             from,
             ended,
             ..
@@ -48,13 +42,14 @@ impl Connection {
                 unread.insert(filter);
             }
         }
+        self.retained.skip(tag, &unread);
         let mut filters = Vec::new();
-        if let Some(wanted) = wanted {
-            wanted.retain(|read| !unread.contains(read.filter()));
-            let new = wanted.iter().filter(|read| read.is_saved);
-            let new =
-                new.filter_map(|read| Some((read.filter().clone(), *created.get(read.filter())?)));
-            filters.extend(new.filter(|(_, keeps_retain)| !(*keeps_retain && has_earlier_copies)));
+        for filter in self.retained.current_filters(tag) {
+            if let Some(&keeps_retain) = created.get(filter)
+                && !(keeps_retain && has_earlier_copies)
+            {
+                filters.push((filter.clone(), keeps_retain));
+            }
         }
         let replaced = accepted
             .iter()

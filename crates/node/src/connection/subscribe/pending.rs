@@ -6,7 +6,10 @@ use codec::{PacketId, ReasonCode, TopicFilter};
 use session::Subscription;
 
 use crate::connection::rate_limit::SubscribeSlot;
-use crate::connection::retained::FilterRead;
+
+/// The number of requests in progress, and the size of their filters, at which the next one waits.
+const PENDING_MAX: usize = 64;
+const PENDING_BYTES_MAX: usize = 1024 * 1024;
 
 /// Requests waiting for a SUBACK or UNSUBACK, by tag.
 #[derive(Debug, Default)]
@@ -27,8 +30,10 @@ pub(super) enum Pending {
         is_due: bool,
         /// Accepted and not yet in this node's live table.
         accepted: Vec<(TopicFilter, Subscription)>,
-        /// Filters whose retained messages are to be read; `None`: no read was announced.
-        wanted: Option<Vec<FilterRead>>,
+        /// The sum of `filter_bytes` over the accepted filters.
+        bytes: usize,
+        /// Whether a read of retained messages was announced under the same tag.
+        reads_retained: bool,
         /// The end of a hosted session's queue when the SUBSCRIBE arrived.
         from: u64,
         /// The subscriptions that earlier UNSUBSCRIBEs have removed since then.
@@ -37,7 +42,7 @@ pub(super) enum Pending {
         is_repeated: bool,
     },
     /// Subscriptions whose retained read an earlier connection left unfinished.
-    Earlier { wanted: Vec<FilterRead> },
+    Earlier,
     /// Subscriptions that the broker adds in place of others.
     Replacement {
         added: Vec<(TopicFilter, Subscription)>,
@@ -47,6 +52,8 @@ pub(super) enum Pending {
         packet_id: Option<PacketId>,
         /// Empty once they are removed.
         filters: Vec<TopicFilter>,
+        /// The sum of `filter_bytes` over `filters`.
+        bytes: usize,
         /// Whether each existed, once they are removed.
         existed: Option<Vec<bool>>,
         /// Whether the UNSUBACK follows the retained messages of an earlier SUBSCRIBE.
@@ -55,9 +62,19 @@ pub(super) enum Pending {
 }
 
 impl PendingSubscriptions {
-    /// Returns the number of requests in progress.
-    pub(super) fn len(&self) -> usize {
-        self.pending.len()
+    /// Returns whether the next SUBSCRIBE or UNSUBSCRIBE must wait for these. A SUBSCRIBE counts until its
+    /// SUBACK, and not while its retained messages are read.
+    pub(crate) fn is_full(&self) -> bool {
+        self.pending.len() >= PENDING_MAX || self.bytes() >= PENDING_BYTES_MAX
+    }
+
+    /// Returns the memory of the filters in progress.
+    pub(crate) fn bytes(&self) -> usize {
+        let bytes = self.pending.values().map(|pending| match pending {
+            Pending::Subscribe { bytes, .. } | Pending::Unsubscribe { bytes, .. } => *bytes,
+            Pending::Earlier | Pending::Replacement { .. } => 0,
+        });
+        bytes.sum()
     }
 
     /// Returns whether no request is in progress.
@@ -71,7 +88,7 @@ impl PendingSubscriptions {
         let changes = self.pending.values().filter_map(|pending| match pending {
             Pending::Subscribe { is_repeated, .. } => Some(!is_repeated),
             Pending::Unsubscribe { existed, .. } => existed.is_none().then_some(true),
-            Pending::Earlier { .. } | Pending::Replacement { .. } => None,
+            Pending::Earlier | Pending::Replacement { .. } => None,
         });
         changes.max()
     }
@@ -139,30 +156,15 @@ impl PendingSubscriptions {
                 reason_codes,
                 ..
             } => Some((packet_id, reason_codes)),
-            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => {
-                None
-            }
+            Pending::Earlier | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => None,
         }
-    }
-
-    /// Returns the retained reads that are waiting for their subscriptions to become visible.
-    pub(crate) fn wanted(&mut self) -> impl Iterator<Item = &mut Vec<FilterRead>> {
-        self.pending
-            .values_mut()
-            .filter_map(|pending| match pending {
-                Pending::Subscribe { wanted, .. } => wanted.as_mut(),
-                Pending::Earlier { wanted } => Some(wanted),
-                Pending::Replacement { .. } | Pending::Unsubscribe { .. } => None,
-            })
     }
 
     /// Returns the number of filters that are accepted but not yet applied.
     pub(super) fn accepted(&self) -> usize {
         let accepted = |pending: &Pending| match pending {
             Pending::Subscribe { accepted, .. } => accepted.len(),
-            Pending::Earlier { .. } | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => {
-                0
-            }
+            Pending::Earlier | Pending::Replacement { .. } | Pending::Unsubscribe { .. } => 0,
         };
         self.pending.values().map(accepted).sum()
     }
@@ -178,6 +180,7 @@ mod tests {
         let unsubscribe = Pending::Unsubscribe {
             packet_id: None,
             filters: Vec::new(),
+            bytes: 0,
             existed: None,
             follows_read: false,
         };
@@ -188,7 +191,8 @@ mod tests {
                 reason_codes: Vec::new(),
                 is_due,
                 accepted: Vec::new(),
-                wanted: None,
+                bytes: 0,
+                reads_retained: false,
                 from: 0,
                 ended: Vec::new(),
                 is_repeated: false,
@@ -205,6 +209,26 @@ mod tests {
                 .map(|(packet_id, _)| packet_id.get())
         };
         assert_eq!([next(), next(), next()], [Some(2), Some(3), None]);
-        assert_eq!(subscriptions.len(), 2);
+        assert_eq!(subscriptions.pending.len(), 2);
+    }
+
+    #[test]
+    fn many_requests_or_large_ones_delay_the_next() {
+        let with = |count: u64, bytes: usize| {
+            let mut subscriptions = PendingSubscriptions::default();
+            for tag in 0..count {
+                let unsubscribe = Pending::Unsubscribe {
+                    packet_id: None,
+                    filters: Vec::new(),
+                    bytes,
+                    existed: None,
+                    follows_read: false,
+                };
+                subscriptions.pending.insert(tag, unsubscribe);
+            }
+            subscriptions.is_full()
+        };
+        assert!(!with(63, 1) && with(64, 1));
+        assert!(!with(1, PENDING_BYTES_MAX / 2) && with(2, PENDING_BYTES_MAX / 2));
     }
 }

@@ -1,6 +1,5 @@
 //! Removes subscriptions, and responds to UNSUBSCRIBE.
 
-use std::collections::BTreeSet;
 use std::mem;
 
 use codec::{Packet, PacketId, ReasonCode, TopicFilter, Unsuback, Unsubscribe};
@@ -11,6 +10,7 @@ use session::{Input, sender};
 use super::pending::Pending;
 use crate::connection::Connection;
 use crate::connection::end::End;
+use crate::connection::retained::{ReadWait, filter_bytes};
 use crate::connection::session_store::SessionStore;
 
 impl Connection {
@@ -53,18 +53,15 @@ impl Connection {
 
     pub(super) fn unsubscribe(&mut self, filters: Vec<TopicFilter>, packet_id: Option<PacketId>) {
         // Retained reads continue, including those of SUBSCRIBEs that have no SUBACK yet.
-        let gone: BTreeSet<&TopicFilter> = filters.iter().collect();
-        self.retained.forget_positions(&gone);
-        let reads = self
-            .retained
-            .filters()
-            .chain(self.subscriptions.wanted().flatten());
-        let follows_read = reads.fold(false, |follows, read| read.detach(&gone) | follows)
-            || self.retained.is_delivering();
         let tag = self.tag();
+        let mut follows_read = self.retained.is_delivering();
+        for filter in &filters {
+            follows_read |= self.retained.record_unsubscribe(tag, filter);
+        }
         let pending = Pending::Unsubscribe {
             packet_id,
             filters: filters.clone(),
+            bytes: filters.iter().map(filter_bytes).sum(),
             existed: None,
             follows_read,
         };
@@ -98,12 +95,16 @@ impl Connection {
     /// Records that the session no longer has the subscriptions of an UNSUBSCRIBE.
     pub(super) fn on_unsubscribed(&mut self, tag: u64, result: Vec<bool>) {
         let Some(Pending::Unsubscribe {
-            filters, existed, ..
+            filters,
+            bytes,
+            existed,
+            ..
         }) = self.subscriptions.pending.get_mut(&tag)
         else {
             return;
         };
         let filters = mem::take(filters);
+        *bytes = 0;
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             for filter in &filters {
                 self.local
@@ -123,10 +124,14 @@ impl Connection {
 
     /// Sends the UNSUBACKs that are due, in order.
     pub(in crate::connection) fn acknowledge_unsubscribes(&mut self) {
-        while let Some((packet_id, existed)) = self
-            .subscriptions
-            .take_unsuback(|tag| self.retained.precedes(tag))
-        {
+        loop {
+            // A client may read nothing until it has written all of its packets.
+            let would_delay_input =
+                self.subscriptions.is_full() && self.retained.wait() == ReadWait::Output;
+            let is_reading = |tag| !would_delay_input && self.retained.precedes(tag);
+            let Some((packet_id, existed)) = self.subscriptions.take_unsuback(is_reading) else {
+                return;
+            };
             if let Some(packet_id) = packet_id {
                 self.send_unsuback(packet_id, &existed);
             }
