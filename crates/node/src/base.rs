@@ -1,7 +1,6 @@
 //! Building blocks that do not depend on the rest of the broker: clocks, files and text formats.
 
 pub(crate) mod audit;
-pub(crate) mod broker_url;
 pub(crate) mod clock;
 pub(crate) mod data_dir;
 pub(crate) mod events;
@@ -19,6 +18,7 @@ pub(crate) mod reason_code;
 pub(crate) mod redaction;
 pub(crate) mod retry_after;
 pub(crate) mod secret_url;
+pub(crate) mod server_url;
 pub(crate) mod text_file;
 pub(crate) mod thresholds;
 pub(crate) mod ticks;

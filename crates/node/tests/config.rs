@@ -147,6 +147,12 @@ fn an_admin_url_without_a_scheme_is_reported_as_invalid() {
 }
 
 #[test]
+fn an_admin_url_with_a_mistyped_port_is_reported_as_invalid() {
+    let arguments = ["status", "--url", "http://127.0.0.1:80800"];
+    refused(&arguments, 3, &["invalid --url"]);
+}
+
+#[test]
 fn the_example_serves_every_member() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/example/node.toml");
     let example = example.to_str().expect("a UTF-8 path");

@@ -9,8 +9,8 @@ use codec::{ProtocolVersion, Qos, TopicFilter};
 use super::error::ValueError;
 use super::reader::{Reader, Section};
 use super::value::{Origin, Table};
-use crate::base::broker_url::BrokerUrl;
 use crate::base::secret_url::SecretUrl;
+use crate::base::server_url::BrokerUrl;
 
 /// One `[[bridge]]`: a remote broker and the topics forwarded to or from it.
 #[derive(Debug, Clone, PartialEq, Eq)]

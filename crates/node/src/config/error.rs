@@ -11,8 +11,8 @@ use codec::DecodeError;
 use super::acl::TopicError;
 use super::units::{show_duration, show_size};
 use super::value::{Origin, quote};
-use crate::base::broker_url::UrlError;
 use crate::base::redaction;
+use crate::base::server_url::UrlError;
 
 /// A single error in the configuration.
 ///
@@ -86,7 +86,7 @@ pub(super) enum ValueError {
     #[error("invalid TOML: expected a list, such as [\"a\", \"b\"]")]
     ListSyntax,
     #[error(transparent)]
-    BrokerUrl(#[from] UrlError),
+    Url(#[from] UrlError),
     #[error(transparent)]
     AclTopic(#[from] TopicError),
     #[error("cannot bridge {}: expected a valid topic filter that is not a shared subscription, and prefixes without wildcards", quote(.filter))]
@@ -104,6 +104,15 @@ impl ValueError {
     /// Returns the error for a value that does not match `expected`.
     pub(super) fn expected(expected: impl Into<Expected>) -> Self {
         Self::Invalid(expected.into())
+    }
+
+    /// Returns the error for a URL that does not match `expected`. An invalid port is named,
+    /// because such a URL appears to match.
+    pub(super) fn url(error: UrlError, expected: &'static str) -> Self {
+        if matches!(error, UrlError::Port) {
+            return error.into();
+        }
+        Self::expected(expected)
     }
 
     /// Returns the error for an entry of a list that does not match `expected`.

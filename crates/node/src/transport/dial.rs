@@ -19,8 +19,8 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::http::HeaderValue;
 
 use super::trust::{TrustError, advice};
-use crate::base::broker_url::{BrokerUrl, UrlError};
 use crate::base::secret_url::SecretUrl;
+use crate::base::server_url::{BrokerUrl, UrlError};
 
 /// The timeout for connecting, including the TLS and WebSocket handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);

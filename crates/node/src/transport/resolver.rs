@@ -10,6 +10,8 @@ use ureq::config::Config;
 use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
 use ureq::unversioned::transport::NextTimeout;
 
+use crate::base::server_url::HttpUrl;
+
 /// Resolves names with [`raft_store::look_up`].
 #[derive(Debug)]
 pub(super) struct SharedLookups;
@@ -21,14 +23,10 @@ impl Resolver for SharedLookups {
         _config: &Config,
         timeout: NextTimeout,
     ) -> Result<ResolvedSocketAddrs, ureq::Error> {
-        let invalid = || ureq::Error::BadUri("expected http://HOST or https://HOST".to_owned());
-        let default_port = match uri.scheme_str() {
-            Some("http") => 80,
-            Some("https") => 443,
-            Some(_) | None => return Err(invalid()),
-        };
-        let host = uri.host().ok_or_else(invalid)?.trim_matches(['[', ']']);
-        let port = uri.port_u16().unwrap_or(default_port);
+        // Every connection passes here, including one for a redirect.
+        let HttpUrl { host, port } = HttpUrl::parse(&uri.to_string())
+            .map_err(|error| ureq::Error::BadUri(error.to_string()))?;
+        let host = host.trim_matches(['[', ']']);
         let found = raft_store::look_up(host, port, *timeout.after).map_err(io::Error::other)?;
         let mut addresses = self.empty();
         for address in found {

@@ -45,7 +45,8 @@ pub(crate) enum FetchError {
     KeySet(#[from] KeySetError),
 }
 
-/// Returns the name of the setting for a URL, whose credentials do not matter.
+/// Returns the name of the setting for a URL, whose credentials do not matter. The name is stored,
+/// so it must not depend on how a URL is normalized.
 pub(crate) fn setting(url: &SecretUrl) -> Utf8 {
     let url: http::Uri = url.expose().parse().unwrap_or_default();
     let place = [

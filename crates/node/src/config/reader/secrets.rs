@@ -6,6 +6,7 @@ use std::fmt;
 use super::{Section, show_list, text};
 use crate::base::redaction::HIDDEN;
 use crate::base::secret_url::SecretUrl;
+use crate::base::server_url::HttpUrl;
 use crate::config::error::ValueError;
 use crate::config::value::quote;
 
@@ -37,16 +38,11 @@ impl Section<'_> {
 
     /// Reads an HTTP or HTTPS URL. Returns `None` for the empty string, which is the default.
     pub(in crate::config) fn http_url(&mut self, key: &'static str) -> Option<SecretUrl> {
-        let is_valid = |url: http::Uri| {
-            matches!(url.scheme_str(), Some("http" | "https"))
-                && url.host().is_some_and(|host| !host.is_empty())
-        };
         let url = self.url(key, HTTP_URL, |url| {
-            if url.is_empty() || url.parse().is_ok_and(is_valid) {
-                Ok(())
-            } else {
-                Err(ValueError::expected(HTTP_URL))
+            if !url.is_empty() {
+                HttpUrl::parse(url).map_err(|error| ValueError::url(error, HTTP_URL))?;
             }
+            Ok(())
         });
         (!url.expose().is_empty()).then_some(url)
     }

@@ -117,6 +117,20 @@ fn an_invalid_value_reports_what_is_allowed() {
 }
 
 #[test]
+fn a_mistyped_port_of_an_external_service_is_rejected() {
+    for (section, key) in [
+        ("auth.http", "url"),
+        ("auth.jwt", "jwks_url"),
+        ("otlp", "endpoint"),
+    ] {
+        for port in ["90000", "9OOO"] {
+            let text = format!("[{section}]\n{key} = \"http://x:{port}/a\"\n");
+            assert_rejected(&text, &format!("2: {section}.{key} = "), "invalid port");
+        }
+    }
+}
+
+#[test]
 fn external_services_require_http_urls() {
     for (text, key) in [
         ("[auth]\nhttp = { url = \"x\" }\n", "auth.http.url"),
