@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use codec::{ProtocolVersion, ReasonCode};
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
-use testkit::{Cluster, ConnectOptions, wait_until};
+use testkit::{Client, Cluster, ConnectOptions, wait_until};
 use tokio::time::Instant;
 
 use super::credentials::{SECRET, now_s, token};
@@ -126,4 +126,27 @@ async fn the_last_good_keys_outlast_an_outage_and_a_restart() {
 
     publish(&provider, &[2]);
     expect_ended(&mut device, V5, ReasonCode::NotAuthorized).await;
+}
+
+#[tokio::test]
+async fn one_stale_response_removes_no_key() {
+    let name = "one_stale_response_removes_no_key";
+    let (cluster, provider) = start(name, 1, "1h").await;
+    let mut device = connected(&cluster, 1, &login("device", 1)).await;
+    publish(&provider, &[2]);
+    // This login succeeds only after the node has processed the stale response.
+    wait_until("the other key is stored", IN_TIME, async || {
+        let options = login("other", 2);
+        let other = Client::connect(cluster.mqtt(1), &options, cluster.history()).await;
+        other.is_ok()
+    })
+    .await;
+    let before = provider.request_count();
+    publish(&provider, &[1, 2]);
+    wait_until("the node has checked again", IN_TIME, async || {
+        provider.request_count() > before
+    })
+    .await;
+    device.ping_barrier().await;
+    connected(&cluster, 1, &login("later", 1)).await;
 }

@@ -8,6 +8,7 @@
 mod error;
 mod key_set;
 pub(crate) mod provider;
+pub(crate) mod removals;
 
 use std::fmt;
 use std::path::Path;

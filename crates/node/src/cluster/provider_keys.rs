@@ -13,6 +13,7 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::jwt::provider::{self, FetchError, Provider, SETTING_PREFIX};
+use crate::access::jwt::removals::Removals;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
@@ -76,21 +77,25 @@ impl ProviderKeys {
 pub(crate) async fn run(broker: Arc<Broker>) {
     let progress = &broker.provider_keys.0;
     let (mut requests, mut access) = (progress.subscribe(), broker.dispatch.access.subscribe());
+    let (mut url_setting, mut removals) = (Utf8::default(), Removals::default());
     loop {
         let provider = broker.access().provider.clone();
         let (mut due, mut has_failed) = (None, false);
         if let Some(provider) = &provider {
             progress.send_modify(|it| it.is_running = true);
-            let result = refresh(&broker, provider).await;
+            let name = provider::setting(&provider.url);
+            if name != url_setting {
+                (url_setting, removals) = (name, Removals::default());
+            }
+            let result = refresh(&broker, provider, &url_setting, &mut removals).await;
             has_failed = result.is_err();
             count::key_refresh(!has_failed);
-            if let Err(error) = result {
-                tracing::warn!(%error, "failed to refresh the keys from auth.jwt.jwks_url; keeping the previous ones");
-            }
-            let limit = if has_failed {
-                RETRY_DELAY
-            } else {
-                Duration::MAX
+            let limit = match result {
+                Ok(delay) => delay.unwrap_or(Duration::MAX),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to refresh the keys from auth.jwt.jwks_url; keeping the previous ones");
+                    RETRY_DELAY
+                }
             };
             due = Some(Instant::now() + provider.interval.min(limit));
         }
@@ -106,25 +111,42 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-async fn refresh(broker: &Broker, provider: &Arc<Provider>) -> Result<(), RefreshError> {
-    let name = provider::setting(&provider.url);
+/// Updates the setting `name`. Returns the delay of the next refresh, if one is needed to confirm or
+/// complete a change.
+async fn refresh(
+    broker: &Broker,
+    provider: &Arc<Provider>,
+    name: &Utf8,
+    removals: &mut Removals,
+) -> Result<Option<Duration>, RefreshError> {
     broker.wait_until_serving().await;
-    let before = broker.settings().get(&name).cloned();
+    let before = broker.settings().get(name).cloned();
     let client = Arc::clone(provider);
-    let keys = Bytes::from(spawn_blocking(move || client.fetch()).await??);
-    if before.as_ref().is_some_and(|it| it.value == keys) {
-        return Ok(());
+    let published = spawn_blocking(move || client.fetch()).await??;
+    let now = Instant::now().into_std();
+    let stored = before
+        .as_ref()
+        .map(|it| it.value.clone())
+        .unwrap_or_default();
+    let keys = Bytes::from(removals.merge(&String::from_utf8_lossy(&stored), &published, now));
+    if keys == stored {
+        return Ok(removals.next_delay(now));
     }
     let change = |settings: &Settings| {
         // Another node has stored keys meanwhile, which may be newer.
-        if settings.get(&name) != before.as_ref() {
+        if settings.get(name) != before.as_ref() {
             return Ok(Wanted::new());
         }
-        Ok(replace(settings, &name, &keys))
+        Ok(replace(settings, name, &keys))
     };
     broker.change_settings(change).await?;
     tracing::info!("the keys from auth.jwt.jwks_url have changed");
-    Ok(())
+    let settings = broker.settings();
+    if settings.get(name).is_some_and(|it| it.value != keys) {
+        // The keys of the other node may include one that this node has to remove.
+        return Ok(Some(REQUEST_INTERVAL));
+    }
+    Ok(removals.next_delay(now))
 }
 
 /// Returns the change that stores the keys of one URL, and removes those of the oldest others.

@@ -45,7 +45,18 @@ pub(super) fn parse(text: &str) -> Result<Vec<Key>, KeySetError> {
 /// needs. Equal keys give an equal result. A published secret would let anyone sign tokens.
 pub(super) fn reduce(text: &str) -> Result<String, KeySetError> {
     let keys = usable(text, |key| key.key.family() != AlgorithmFamily::Hmac)?;
-    let reduced = keys.into_iter().map(|(jwk, _)| {
+    Ok(stored_form(keys.into_iter().map(|(jwk, _)| jwk)))
+}
+
+/// Returns the keys of a reduced set, each with its fingerprint.
+pub(super) fn entries(text: &str) -> Vec<(Jwk, Fingerprint)> {
+    let keys = usable(text, |_| true).unwrap_or_default().into_iter();
+    keys.map(|(jwk, key)| (jwk, key.fingerprint)).collect()
+}
+
+/// Returns the reduced set of these keys.
+pub(super) fn stored_form(keys: impl Iterator<Item = Jwk>) -> String {
+    let reduced = keys.map(|jwk| {
         let common = CommonParameters {
             key_id: jwk.common.key_id,
             key_algorithm: jwk.common.key_algorithm,
@@ -55,7 +66,7 @@ pub(super) fn reduce(text: &str) -> Result<String, KeySetError> {
     });
     let mut reduced = Vec::from_iter(reduced);
     reduced.sort_by_cached_key(Value::to_string);
-    Ok(json!({ "keys": reduced }).to_string())
+    json!({ "keys": reduced }).to_string()
 }
 
 fn usable(text: &str, is_wanted: fn(&Key) -> bool) -> Result<Vec<(Jwk, Key)>, KeySetError> {

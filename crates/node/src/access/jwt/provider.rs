@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use codec::Utf8;
+use http::HeaderMap;
+use http::header::{AGE, CACHE_CONTROL};
 use ureq::Agent;
 
 use super::error::KeySetError;
@@ -18,6 +20,9 @@ pub(crate) const SETTING_PREFIX: &str = "jwks/";
 /// The timeout of a request, for which a login may wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 const RESPONSE_BYTES_MAX: u64 = 1024 * 1024;
+/// The range of the time after which a second response confirms that a key was removed.
+const CONFIRMATION_DELAY_MIN: Duration = Duration::from_secs(5);
+const CONFIRMATION_DELAY_MAX: Duration = Duration::from_mins(5);
 
 /// A client of the provider.
 #[derive(Debug)]
@@ -26,6 +31,15 @@ pub(crate) struct Provider {
     pub(crate) url: SecretUrl,
     /// `auth.jwt.jwks_refresh`.
     pub(crate) interval: Duration,
+}
+
+/// A successful response of the provider.
+#[derive(Debug)]
+pub(crate) struct Published {
+    /// The keys, in the form that the cluster stores.
+    pub(super) keys: String,
+    /// The time until another response is unlikely to be a copy of this one.
+    pub(super) confirmation_delay: Duration,
 }
 
 /// Why a provider has supplied no keys. No message has the URL, which may contain a secret.
@@ -84,11 +98,11 @@ impl Provider {
         }))
     }
 
-    /// Returns the provider's keys in the form that the cluster stores. Blocks.
+    /// Returns the provider's keys. Blocks.
     ///
     /// # Errors
     /// The request fails, or the response has no usable key.
-    pub(crate) fn fetch(&self) -> Result<String, FetchError> {
+    pub(crate) fn fetch(&self) -> Result<Published, FetchError> {
         // An idle connection would not outlast the interval.
         let request = self
             .agent
@@ -103,8 +117,28 @@ impl Provider {
         }
         let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
         let text = text_file::decode(&body).map_err(|_problem| FetchError::Encoding)?;
-        Ok(key_set::reduce(&text)?)
+        let delay = remaining_in_cache(&head.headers).unwrap_or_default();
+        let delay = delay.clamp(CONFIRMATION_DELAY_MIN, CONFIRMATION_DELAY_MAX);
+        Ok(Published {
+            keys: key_set::reduce(&text)?,
+            confirmation_delay: delay.min(self.interval),
+        })
     }
+}
+
+/// Returns how long the cache that a response came from may repeat it (RFC 9111, section 4.2).
+/// Returns `None` if it came from no cache, or has no lifetime.
+fn remaining_in_cache(headers: &HeaderMap) -> Option<Duration> {
+    let age_s: u64 = headers.get(AGE)?.to_str().ok()?.parse().ok()?;
+    let values = headers.get_all(CACHE_CONTROL).iter();
+    let values = Vec::from_iter(values.filter_map(|it| it.to_str().ok()));
+    let directives = values.join(",").to_ascii_lowercase();
+    let seconds = |prefix: &str| -> Option<u64> {
+        let mut all = directives.split(',');
+        all.find_map(|it| it.trim().strip_prefix(prefix)?.parse().ok())
+    };
+    let lifetime_s = seconds("s-maxage=").or_else(|| seconds("max-age="))?;
+    Some(Duration::from_secs(lifetime_s.saturating_sub(age_s)))
 }
 
 #[cfg(test)]
@@ -122,6 +156,25 @@ mod tests {
             "https://example.com/keys?p=2",
         ] {
             assert_ne!(name(other), plain, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_cached_response_is_repeated_for_the_rest_of_its_lifetime() {
+        for (age, directives, expected_s) in [
+            (None, "max-age=300", None),
+            (Some("30"), "public", None),
+            (Some("30"), "public, Max-Age=300", Some(270)),
+            (Some("30"), "max-age=300,s-maxage=40", Some(10)),
+            (Some("301"), "max-age=300", Some(0)),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(CACHE_CONTROL, http::HeaderValue::from_static(directives));
+            if let Some(age) = age {
+                headers.insert(AGE, http::HeaderValue::from_static(age));
+            }
+            let expected = expected_s.map(Duration::from_secs);
+            assert_eq!(remaining_in_cache(&headers), expected, "{directives}");
         }
     }
 }
