@@ -34,6 +34,7 @@ mod tls;
 mod topics;
 mod trace;
 mod trust;
+mod unreadable_files;
 mod upgrade;
 mod users;
 

@@ -131,6 +131,45 @@ fn a_right_configuration_is_confirmed() {
 }
 
 #[test]
+fn a_check_names_each_unreadable_file_of_a_bridge_or_sink() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = path_of(directory.path(), "holdfast.toml");
+    let missing = path_of(directory.path(), "missing");
+    let not_a_file = directory.path().display().to_string();
+    let text = r#"
+        [[bridge]]
+        name = "a"
+        url = "mqtts://x"
+        topics = ["a"]
+        user = "u"
+        password_file = "FILE"
+        ca = "FILE"
+        cert = "FILE"
+        key = "FILE"
+        [[sink]]
+        name = "b"
+        url = "https://x"
+        topics = ["a"]
+        ca = "FILE"
+        header_files = ["Authorization FILE"]
+        hmac_secret_file = "FILE"
+        [[sink]]
+        name = "c"
+        url = "postgres://x/a"
+        topics = ["a"]
+        password_file = "FILE"
+    "#;
+    for (path, expected) in [(&missing, 8), (&not_a_file, 8), (&file, 0)] {
+        std::fs::write(&file, text.replace("FILE", path)).unwrap();
+        let checked = output(&["config", "check", "--config", &file]);
+        let warnings = stderr(&checked);
+        assert_eq!(checked.status.code(), Some(0), "{warnings}");
+        let count = warnings.matches(path.as_str()).count();
+        assert_eq!(count, expected, "{warnings}");
+    }
+}
+
+#[test]
 fn a_check_without_a_file_reports_that_none_was_checked() {
     let output = output(&["config", "check"]);
     let expected = "ok: a single node (no file was checked: specify one with --config)\n";

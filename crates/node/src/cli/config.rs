@@ -12,7 +12,7 @@ use super::api::{ApiArguments, Document};
 use super::confirm::warn;
 use super::output::{OutputFormat, print_json, print_line, print_result};
 use super::run::SourceArguments;
-use super::{CliError, UsageError, example};
+use super::{CliError, UsageError, example, unreadable_files};
 use crate::access::AccessPolicy;
 use crate::admin::Tokens;
 use crate::api::Empty;
@@ -94,6 +94,9 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             peer_security(config, &TlsStore::load(config)?)?;
             collector(config)?;
             for warning in config::rule_warnings(&[], &config.acl) {
+                warn(&warning);
+            }
+            for warning in unreadable_files::warnings(config) {
                 warn(&warning);
             }
             let kind = if config.cluster.is_single_node() {
