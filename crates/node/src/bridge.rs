@@ -14,6 +14,7 @@ mod echoes;
 mod error;
 mod forwarder;
 mod legs;
+mod lifetime;
 mod local_session;
 mod marks;
 mod poison;

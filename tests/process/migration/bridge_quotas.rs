@@ -141,6 +141,27 @@ async fn refused_messages_are_sent_again_on_the_same_connection_and_within_the_r
 }
 
 #[tokio::test]
+async fn a_message_that_expires_between_retries_is_dropped_and_counted() {
+    let name = "a_message_that_expires_between_retries_is_dropped_and_counted";
+    let (cloud, there) = cloud(vec![Some(ReasonCode::QuotaExceeded); 10_000]).await;
+    let local = bridged(name, there, &["up out 1"], "").await;
+    wait_state(&local, "connected").await;
+    let message = Sent::new("up", "short-lived", Qos::AtLeastOnce).expires_after_s(2);
+    let mut source = client(local.mqtt(1), "source").await;
+    message.publish(&mut source, 1).await;
+    wait_until("the message has expired", IN_TIME, async || {
+        let label = ("reason", "expired");
+        local
+            .metric(1, "holdfast_messages_dropped_total", label)
+            .await
+            > 0.0
+    })
+    .await;
+    cloud.lock().unwrap().responses.clear();
+    expect_once(&cloud, send(&local, 1).await).await;
+}
+
+#[tokio::test]
 async fn a_bridge_whose_requests_fail_is_stalled_until_they_succeed() {
     let name = "a_bridge_whose_requests_fail_is_stalled_until_they_succeed";
     let run = async |topic: &str, response: Option<ReasonCode>, error: &str| {

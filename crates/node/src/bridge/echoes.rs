@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
 
 use super::forwarder::{Forwarder, Output};
+use super::lifetime::Lifetime;
 use super::marks::Marks;
 use crate::cluster::broker::Broker;
 
@@ -182,12 +183,15 @@ impl Echoes {
         let pending = self.pending.get_mut(topic)?;
         pending.is_corrected = true;
         self.corrections.since_ping.insert(topic.clone());
-        Some(Publish {
+        let mut correction = Publish {
             dup: false,
             qos: Qos::AtMostOnce,
             packet_id: None,
             ..pending.echo.clone()
-        })
+        };
+        // An expired correction is still sent, because it replaces the value that crossed it.
+        Lifetime::of(&pending.echo, pending.since).update(&mut correction, Instant::now());
+        Some(correction)
     }
 
     /// Returns `None` if the retained message cannot be read.

@@ -157,13 +157,38 @@ impl Forwarder {
 
     /// Handles the passing of time, in which the source has sent the messages that it has queued.
     pub(super) fn on_tick(&mut self, now: Instant) -> Vec<Output> {
+        let mut outputs = self.drop_expired(now);
         let control = self.queue.pop_control(now);
-        let outputs = Vec::from_iter(control.map(|it| self.forward(it)));
+        outputs.extend(control.map(|it| self.forward(it)));
         self.with_due(outputs, now)
     }
 
-    /// Appends the messages that are due.
+    /// Drops the waiting messages that have expired. The target has done nothing, so the direction
+    /// does not advance.
+    fn drop_expired(&mut self, now: Instant) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        while let Some((publish, withheld)) = self.queue.pop_expired(now) {
+            if let Some(topic) = publish.topic {
+                outputs.push(Output::Dropped(topic, DropCause::Expired));
+            }
+            if let Some(packet_id) = publish.packet_id {
+                outputs.push(self.give_up(packet_id, publish.qos == Qos::ExactlyOnce));
+            }
+            outputs.extend(withheld.into_iter().map(Output::ToSource));
+        }
+        outputs
+    }
+
+    /// Acknowledges a queued message that the target does not hold.
+    fn give_up(&mut self, packet_id: PacketId, is_qos_2: bool) -> Output {
+        self.completed = self.completed.saturating_add(1);
+        self.terminated.extend(is_qos_2.then_some(packet_id));
+        Output::ToSource(self.acknowledgement(packet_id, is_qos_2))
+    }
+
+    /// Drops the messages that have expired, and appends those that are due.
     pub(super) fn with_due(&mut self, mut outputs: Vec<Output>, now: Instant) -> Vec<Output> {
+        outputs.extend(self.drop_expired(now));
         while let Some(publish) = self.queue.pop(now) {
             // A QoS 0 message advances the queue only if it waited for no acknowledgement.
             let advances = publish.packet_id.is_none() && self.queue.is_only_qos_0();
@@ -274,17 +299,11 @@ impl Forwarder {
             Some(Refused::Retried(topic)) => retried(topic, false),
             Some(Refused::SetAside(topic)) => retried(topic, true),
             Some(Refused::Dropped(topic, withheld)) => {
-                self.completed = self.completed.saturating_add(1);
                 self.advanced = self.advanced.saturating_add(1);
-                self.terminated.extend(is_pubrec.then_some(packet_id));
-                let acks = [self.acknowledgement(packet_id, is_pubrec)]
-                    .into_iter()
-                    .chain(withheld);
                 let dropped = Output::Dropped(topic, DropCause::Rejected(code));
-                [dropped]
-                    .into_iter()
-                    .chain(acks.map(Output::ToSource))
-                    .collect()
+                let mut outputs = vec![dropped, self.give_up(packet_id, is_pubrec)];
+                outputs.extend(withheld.into_iter().map(Output::ToSource));
+                outputs
             }
         }
     }

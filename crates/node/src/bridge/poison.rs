@@ -109,6 +109,13 @@ impl Suspicion {
         is_proven
     }
 
+    /// Records that a message has expired. The evidence must not apply to a later one with its ID.
+    pub(super) fn on_expired(&mut self, publish: &Publish) {
+        if self.has_suspect() && Sent::of(publish) == self.suspect {
+            self.close_case();
+        }
+    }
+
     /// Records that a QoS 0 message was sent, which could be the cause of the next failure.
     pub(super) fn on_unacknowledged(&mut self) {
         if matches!(self.phase, Phase::Control(_) | Phase::Confirming) {

@@ -14,12 +14,15 @@
 //!   so the message itself waits.
 //! - A refused message delays the acknowledgement of at most one accepted message.
 
+mod expiry;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use codec::{Packet, PacketId, Publish, Qos, ReasonCode, TopicName};
 
+use super::lifetime::Lifetime;
 use super::poison::{Sent, Suspicion};
 use super::retry::{self, Prospect};
 
@@ -40,6 +43,7 @@ struct Entry {
     /// Increases in the source's order.
     number: u64,
     publish: Publish,
+    lifetime: Lifetime,
     refusals: u32,
     /// When it is sent again, if it is set aside.
     due: Option<Instant>,
@@ -75,6 +79,8 @@ pub(super) struct Queue {
     waiting: VecDeque<Entry>,
     /// The size of their payloads.
     waiting_bytes: usize,
+    /// The deadline and number of each waiting message that can expire.
+    deadlines: BTreeSet<(Instant, u64)>,
     /// Messages without a PUBACK or PUBREC, in the order sent.
     unanswered: VecDeque<Entry>,
     /// Derived from `waiting` and `unanswered`.
@@ -230,6 +236,7 @@ impl Queue {
         self.waiting_bytes += entry.publish.payload.len();
         let index = self.waiting.partition_point(|it| it.number < entry.number);
         self.superseded.add(&entry);
+        self.deadlines.extend(entry.deadline());
         self.waiting.insert(index, entry);
     }
 
@@ -237,6 +244,9 @@ impl Queue {
         let entry = self.waiting.remove(index)?;
         self.waiting_bytes -= entry.publish.payload.len();
         self.superseded.remove(&entry);
+        if let Some(deadline) = entry.deadline() {
+            self.deadlines.remove(&deadline);
+        }
         Some(entry)
     }
 
@@ -263,6 +273,7 @@ impl Queue {
         self.last_number = self.last_number.saturating_add(1);
         let entry = Entry {
             number: self.last_number,
+            lifetime: Lifetime::of(&publish, now),
             publish,
             refusals: 0,
             due: None,
@@ -343,7 +354,8 @@ impl Queue {
         Some(self.send(entry, now))
     }
 
-    fn send(&mut self, entry: Entry, now: Instant) -> Publish {
+    fn send(&mut self, mut entry: Entry, now: Instant) -> Publish {
+        entry.lifetime.update(&mut entry.publish, now);
         if let Some(pace) = self.pace {
             let earliest = now.checked_sub(PACE_SLACK).unwrap_or(now);
             self.paced_until = Some(self.paced_until.map_or(now, |at| at.max(earliest)) + pace);

@@ -30,6 +30,8 @@ pub(crate) enum DropCause {
     Unmapped,
     #[error("it keeps returning on another topic: check the prefixes of the bridges in the ring")]
     Loop,
+    #[error("it expired before the target broker accepted it")]
+    Expired,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -108,6 +110,7 @@ impl Activity<'_> {
             DropCause::Rejected(_) | DropCause::Poison => LossCause::BridgeRejected,
             DropCause::Unmapped => LossCause::BridgeUnmapped,
             DropCause::Loop => LossCause::BridgeLoop,
+            DropCause::Expired => LossCause::Expired,
         });
         count::bridges::bridge_dropped(name, direction);
         self.with_status(|status| status.dropped = status.dropped.saturating_add(1));

@@ -1,6 +1,7 @@
 //! The handshakes of one direction, without sockets.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{MessageProperties, Utf8};
@@ -273,5 +274,85 @@ fn an_outage_of_any_length_drops_nothing() {
             (vec![1, 2, 3, 4, 5], vec![]),
             "{length}"
         );
+    }
+}
+
+fn expiring(packet_id: Option<u16>, qos: Qos, interval_s: u32) -> Publish {
+    let mut message = publish("local/a", packet_id, qos);
+    message.retain = false;
+    message.properties.message_expiry_interval = Some(interval_s);
+    message
+}
+
+fn intervals_s(outputs: &[Output]) -> Vec<Option<u32>> {
+    let messages = sent(outputs).into_iter();
+    messages
+        .map(|it| it.properties.message_expiry_interval)
+        .collect()
+}
+
+fn expired() -> Output {
+    Output::Dropped(TopicName::try_from("remote/a").unwrap(), DropCause::Expired)
+}
+
+#[test]
+fn a_retry_has_the_remaining_lifetime_until_the_message_expires() {
+    let (mut forwarder, start) = (forwarder(1), Instant::now());
+    let at = |millis| start + Duration::from_millis(millis);
+    let message = Packet::Publish(expiring(Some(1), Qos::ExactlyOnce, 10));
+    let outputs = forwarder.on_source_packet(message, start).unwrap();
+    assert_eq!(intervals_s(&outputs), [Some(10)]);
+    let refusal = || Packet::Pubrec(Ack::new(id(1), ReasonCode::QuotaExceeded));
+    forwarder.on_target_packet(refusal(), start).unwrap();
+    assert_eq!(intervals_s(&forwarder.on_tick(at(3_500))), [Some(7)]);
+
+    // The target may still accept it.
+    assert_eq!(forwarder.on_tick(at(11_000)), []);
+    let outputs = forwarder.on_target_packet(refusal(), at(11_000)).unwrap();
+    let ack = || Ack::success(id(1));
+    assert_eq!(
+        outputs[1..],
+        [expired(), Output::ToSource(Packet::Pubrec(ack()))]
+    );
+    let outputs = forwarder.on_source_packet(Packet::Pubrel(ack()), at(11_000));
+    assert_eq!(outputs.unwrap(), [Output::ToSource(Packet::Pubcomp(ack()))]);
+    assert!(forwarder.queue.is_empty() && forwarder.has_passed(1));
+}
+
+#[test]
+fn messages_expire_behind_a_full_window() {
+    let (mut forwarder, start) = (forwarder(1), Instant::now());
+    for message in [
+        expiring(Some(1), Qos::AtLeastOnce, 60),
+        expiring(Some(2), Qos::AtLeastOnce, 2),
+        expiring(None, Qos::AtMostOnce, 2),
+        expiring(Some(3), Qos::AtLeastOnce, 60),
+    ] {
+        forwarder
+            .on_source_packet(Packet::Publish(message), start)
+            .unwrap();
+    }
+    let later = start + Duration::from_secs(2);
+    let puback = |number| Packet::Puback(Ack::success(id(number)));
+    assert_eq!(
+        forwarder.on_tick(later),
+        [expired(), Output::ToSource(puback(2)), expired()]
+    );
+    let outputs = forwarder.on_target_packet(puback(1), later).unwrap();
+    assert_eq!(intervals_s(&outputs), [Some(58)]);
+}
+
+#[test]
+fn an_expired_repetition_is_forwarded_only_at_qos_2() {
+    for (qos, expected) in [
+        (Qos::AtLeastOnce, vec![]),
+        (Qos::ExactlyOnce, vec![Some(0)]),
+    ] {
+        let repeated = Publish {
+            dup: true,
+            ..expiring(Some(1), qos, 0)
+        };
+        let outputs = forwarder(1).on_source_packet(Packet::Publish(repeated), Instant::now());
+        assert_eq!(intervals_s(&outputs.unwrap()), expected);
     }
 }

@@ -1,0 +1,31 @@
+//! Removes the waiting messages that have expired. A message without a response stays, because the
+//! target may have accepted it.
+
+use std::time::Instant;
+
+use codec::{Packet, Publish};
+
+use super::{Entry, Queue};
+
+impl Entry {
+    /// Returns its element of `Queue::deadlines`, which does not change while it waits.
+    pub(super) fn deadline(&self) -> Option<(Instant, u64)> {
+        Some((self.lifetime.deadline(&self.publish)?, self.number))
+    }
+}
+
+impl Queue {
+    /// Removes an expired message, even during a pause. Returns it with the acknowledgements of other
+    /// messages that it has delayed.
+    pub(in crate::bridge) fn pop_expired(
+        &mut self,
+        now: Instant,
+    ) -> Option<(Publish, Vec<Packet>)> {
+        let (_, number) = *self.deadlines.first().filter(|(at, _)| *at <= now)?;
+        let index = self.waiting.partition_point(|it| it.number < number);
+        let entry = self.remove(index)?;
+        let publish = entry.publish.clone();
+        self.suspicion.on_expired(&publish);
+        Some((publish, self.settle(entry, None)))
+    }
+}
