@@ -3,6 +3,7 @@
 mod mosquitto;
 mod mosquitto_acl;
 mod mosquitto_bridge;
+mod mosquitto_chain;
 mod mosquitto_db;
 mod mosquitto_dynsec;
 mod mosquitto_lines;

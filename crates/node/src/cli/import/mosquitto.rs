@@ -38,7 +38,7 @@ const USERS_FILE: &str = "users.passwd";
 pub(super) struct Converted {
     pub(super) toml: String,
     pub(super) notes: Vec<Note>,
-    /// Names and contents of the password and CA files to write next to the configuration.
+    /// Names and contents of the password and certificate files to write next to the configuration.
     pub(super) secrets: Vec<(String, String)>,
 }
 
@@ -88,6 +88,7 @@ pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, ImportError> 
         None => String::new(),
         Some(line) => converter.convert_rules(&line, to)?,
     };
+    converter.complete_chains(to);
     converter.note_defaults(path);
     Ok(converter.finish(&rules, to))
 }
@@ -212,6 +213,21 @@ impl Converter {
         }
         if let Some(qos) = self.max_qos {
             self.set("mqtt", "max_qos", qos.to_string());
+        }
+    }
+
+    /// Keeps the certificate chains of the listeners and bridges.
+    fn complete_chains(&mut self, to: &Path) {
+        let mut chains = Vec::new();
+        for (number, listener) in (1..).zip(&mut self.listeners) {
+            chains.extend(listener.complete_chain(number, to));
+        }
+        for bridge in &mut self.bridges {
+            chains.extend(bridge.complete_chain(to));
+        }
+        for chain in chains {
+            self.notes.push(chain.note);
+            self.secrets.extend(chain.file);
         }
     }
 

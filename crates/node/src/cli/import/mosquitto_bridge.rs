@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::mosquitto::{Keys, quoted};
+use super::mosquitto_chain::{Chain, Completed};
 use super::mosquitto_lines::{Line, boolean};
 use super::mosquitto_notes::{Note, Protection, Warning};
 use crate::base::pem;
@@ -33,6 +34,7 @@ pub(super) struct Bridge {
     has_tls: bool,
     ca_file: Option<String>,
     ca_directory: Option<Line>,
+    chain: Chain,
     /// The `connection` line, until a client ID is given.
     unnamed: Option<Line>,
     /// The protections that Holdfast cannot provide.
@@ -53,8 +55,16 @@ impl Bridge {
 
     /// Converts a bridge option. Returns `None` if the line is not one.
     pub(super) fn convert_line(&mut self, line: &Line) -> Option<Result<(), Warning>> {
-        let (name, value) = line.option();
+        let (name, _) = line.option();
         self.has_tls |= ["bridge_cafile", "bridge_capath", "bridge_certfile"].contains(&name);
+        if let Some(option) = name.strip_prefix("bridge_") {
+            self.chain.record(option, line);
+        }
+        self.convert_option(line)
+    }
+
+    fn convert_option(&mut self, line: &Line) -> Option<Result<(), Warning>> {
+        let (name, value) = line.option();
         let mut lose = |protection| self.lost.push(line.note(Warning::Disabled(protection)));
         match name {
             "address" | "addresses" => {
@@ -151,6 +161,12 @@ impl Bridge {
         Some((name, bundle))
     }
 
+    /// Adds the intermediate CAs that Mosquitto presents with the client certificate.
+    pub(super) fn complete_chain(&mut self, to: &Path) -> Option<Completed> {
+        let owner = format!("bridge-{}", self.name);
+        self.chain.complete(&mut self.keys, &owner, to)
+    }
+
     /// Returns the keys of the table, and the name and content of the password file, if any.
     pub(super) fn finish(mut self, directory: &Path) -> (Keys, Option<(String, String)>) {
         let has_tls = self.has_tls || self.addresses.iter().any(|it| it.ends_with(":8883"));
@@ -181,7 +197,7 @@ impl Bridge {
 }
 
 /// Concatenates `file` and the files of `directory` that OpenSSL reads: those named `HASH.NUMBER`.
-fn read_cas(directory: &Path, file: Option<&str>) -> Option<String> {
+pub(super) fn read_cas(directory: &Path, file: Option<&str>) -> Option<String> {
     let is_hashed = |path: &Path| {
         let name = path
             .file_name()

@@ -4,8 +4,10 @@
 //! it did in Mosquitto is disabled.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
 
 use super::mosquitto::{Keys, quoted};
+use super::mosquitto_chain::{Chain, Completed};
 use super::mosquitto_lines::{Line, boolean};
 use super::mosquitto_notes::{Note, Protection, Warning};
 
@@ -66,6 +68,7 @@ pub(super) struct Listener {
     is_ipv6_only: Option<Line>,
     requires_certificate: Option<Line>,
     uses_identity: Option<Line>,
+    chain: Chain,
     keys: Keys,
 }
 
@@ -93,6 +96,7 @@ impl Listener {
     /// Converts a listener option. Returns `None` if the line is not one.
     pub(super) fn convert_line(&mut self, line: &Line) -> Option<Result<(), Warning>> {
         let (name, value) = line.option();
+        self.chain.record(name, line);
         // A protection with an invalid value counts as enabled.
         let enabled = (boolean(value) != Ok(false)).then(|| line.clone());
         match name {
@@ -172,6 +176,12 @@ impl Listener {
         if let Some(line) = unbound.cloned() {
             self.access.lose(&line, Protection::Address);
         }
+    }
+
+    /// Adds the intermediate CAs that Mosquitto presents with the server certificate.
+    pub(super) fn complete_chain(&mut self, number: usize, to: &Path) -> Option<Completed> {
+        let owner = format!("listener-{number}");
+        self.chain.complete(&mut self.keys, &owner, to)
     }
 
     /// Disables the listener if it has ACL rules, and admits clients whose username nothing verifies.

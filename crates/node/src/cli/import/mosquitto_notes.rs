@@ -100,6 +100,21 @@ pub(super) enum Warning {
     BridgeLocalClientId,
     #[error("the certificate cannot be used: {REISSUE_AS_VERSION_3}")]
     OutdatedCertificate,
+    #[error(
+        "Mosquitto adds the intermediate CAs from cafile or capath, so cert is now the full chain \
+         in the same directory"
+    )]
+    ChainFound,
+    #[error(
+        "Mosquitto adds the intermediate CAs from cafile or capath, so cert is now a copy that \
+         includes them: replace the copy whenever the certificate is renewed"
+    )]
+    ChainCopied,
+    #[error(
+        "cannot read the certificate or its CAs: if cafile or capath has its intermediate CAs, \
+         append them to the file in cert"
+    )]
+    ChainUnknown,
     #[error("client certificates must be X.509 version 3, which Mosquitto did not require")]
     ClientCertificateVersion,
     #[error(

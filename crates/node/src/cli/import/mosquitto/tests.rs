@@ -2,11 +2,14 @@
 
 use std::path::PathBuf;
 
+use testkit::certificates::{Authority, Subject};
+
 use super::*;
 use crate::config::{AnonymousAccess, Bind, Loaded, Sources};
 
 /// Converts `text` and loads the result. Returns it with its TOML and the warnings by line,
-/// except those about defaults that every conversion or listener of a kind has.
+/// except those about defaults that every conversion or listener of a kind has, and about
+/// certificate files that do not exist.
 fn converted(text: &str) -> (Loaded, String, Vec<(usize, Warning)>) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("mosquitto.conf");
@@ -25,7 +28,10 @@ fn converted(text: &str) -> (Loaded, String, Vec<(usize, Warning)>) {
     let notes = notes.into_iter().filter(|it| {
         !matches!(
             it.warning,
-            Warning::FurtherLimits | Warning::WebSocketPaths | Warning::OldCiphers
+            Warning::FurtherLimits
+                | Warning::WebSocketPaths
+                | Warning::OldCiphers
+                | Warning::ChainUnknown
         )
     });
     (
@@ -337,5 +343,89 @@ fn the_defaults_of_websocket_and_tls_listeners_are_reported() {
     for warning in [Warning::WebSocketPaths, Warning::OldCiphers] {
         let lines = notes.iter().filter(|it| it.warning == warning);
         assert_eq!(Vec::from_iter(lines.map(|it| it.line)), [2], "{warning}");
+    }
+}
+
+/// Writes files to a directory, replacing `DIR` with its path, and converts its mosquitto.conf.
+fn convert_files(directory: &Path, files: &[(&str, &str)]) -> Result<Converted, ImportError> {
+    for (name, content) in files {
+        let path = directory.join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        let content = content.replace(" DIR/", &format!(" {}/", directory.display()));
+        std::fs::write(path, content).unwrap();
+    }
+    convert(&directory.join("mosquitto.conf"), Path::new(""))
+}
+
+fn has_note(result: &Converted, warning: Warning) -> bool {
+    result.notes.iter().any(|it| it.warning == warning)
+}
+
+#[test]
+fn the_intermediate_cas_of_a_certificate_are_kept_in_order() {
+    let root = Authority::new("root");
+    let upper = root.intermediate("upper", 1);
+    let lower = upper.intermediate("lower", 2);
+    let (leaf, _) = lower.issue(&Subject::new("broker"));
+    let other = root.intermediate("other", 3);
+    let cas = [root.pem(), other.pem(), upper.pem(), lower.pem()].concat();
+    let expected = [leaf.clone(), lower.pem(), upper.pem()].concat();
+    let bridge = "connection b\naddress x\nbridge_certfile DIR/cert.pem\nbridge_cafile DIR/ca.pem";
+    for (text, file) in [
+        (
+            "listener 1\ncafile DIR/ca.pem\ncertfile DIR/cert.pem",
+            "listener-1-chain.pem",
+        ),
+        (
+            "listener 1\ncapath DIR/cas\ncertfile DIR/cert.pem",
+            "listener-1-chain.pem",
+        ),
+        (bridge, "bridge-b-chain.pem"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let files = [
+            ("mosquitto.conf", text),
+            ("cert.pem", leaf.as_str()),
+            ("ca.pem", cas.as_str()),
+            ("cas/0a1b2c3d.0", cas.as_str()),
+            // The chain of another certificate.
+            ("fullchain.pem", cas.as_str()),
+        ];
+        let result = convert_files(directory.path(), &files).unwrap();
+        assert!(has_note(&result, Warning::ChainCopied), "{text}");
+        assert!(result.toml.contains(&format!("cert = {file:?}")), "{text}");
+        assert_eq!(result.secrets, [(file.to_owned(), expected.clone())]);
+
+        let result =
+            convert_files(directory.path(), &[("fullchain.pem", expected.as_str())]).unwrap();
+        assert!(has_note(&result, Warning::ChainFound), "{text}");
+        assert!(result.toml.contains("/fullchain.pem") && result.secrets.is_empty());
+    }
+}
+
+#[test]
+fn a_certificate_file_stays_if_its_chain_is_complete_or_unreadable() {
+    let root = Authority::new("root");
+    let intermediate = root.intermediate("intermediate", 1);
+    let (direct, _) = root.issue(&Subject::new("broker"));
+    let (indirect, _) = intermediate.issue(&Subject::new("broker"));
+    let cas = [root.pem(), intermediate.pem()].concat();
+    let full = [indirect, intermediate.pem()].concat();
+    for certificate in [direct.as_str(), full.as_str(), ""] {
+        let directory = tempfile::tempdir().unwrap();
+        let files = [
+            (
+                "mosquitto.conf",
+                "listener 1\ncafile DIR/ca.pem\ncertfile DIR/cert.pem",
+            ),
+            ("cert.pem", certificate),
+            ("ca.pem", cas.as_str()),
+        ];
+        let result = convert_files(directory.path(), &files).unwrap();
+        assert!(result.toml.contains("/cert.pem") && result.secrets.is_empty());
+        assert_eq!(
+            has_note(&result, Warning::ChainUnknown),
+            certificate.is_empty()
+        );
     }
 }
