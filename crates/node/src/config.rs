@@ -41,7 +41,7 @@ pub(crate) mod units;
 pub(crate) mod value;
 
 pub(crate) use acl::{AclRule, Actions, Permission, RuleError, RuleText, WHO, Who, rule_warnings};
-pub(crate) use admin::AdminConfig;
+pub(crate) use admin::{AdminConfig, DEFAULT_BIND as DEFAULT_ADMIN_BIND};
 pub(crate) use auth::{
     AclDefault, AnonymousAccess, AuthConfig, FirstUser, JwtConfig, WideSubscriptions,
 };
@@ -50,7 +50,7 @@ pub(crate) use bridge::{
     BridgeConfig, BridgeTopic, Direction, RemoteClientId, words as bridge_topic_words,
 };
 pub(crate) use client_rule::{ClientRule, QosSet, RuleTopic};
-pub(crate) use cluster::{ClusterConfig, Peer, peer};
+pub(crate) use cluster::{ClusterConfig, LISTEN as DEFAULT_CLUSTER_LISTEN, Peer, peer};
 pub(crate) use error::ConfigError;
 pub(crate) use limits::{LimitsConfig, QueueOverflow, QueueStorage};
 pub(crate) use listener::{Bind, ClientCertificate, IdentityFrom, ListenerConfig, ListenerKind};

@@ -100,6 +100,13 @@ pub(crate) enum ImportError {
         path: PathBuf,
         source: io::Error,
     },
+    /// The `include_dir` in `line` of `file` names a directory that leads back to that file.
+    #[error("{file}:{line}: the directory {} includes itself: remove this include_dir", .path.display())]
+    IncludeCycle {
+        file: String,
+        line: usize,
+        path: PathBuf,
+    },
     #[error("cannot read {}: {source}", .path.display())]
     Database {
         path: PathBuf,

@@ -35,7 +35,9 @@ pub(crate) struct AdminTls {
     pub(crate) key: PathBuf,
 }
 
-const DEFAULT_BIND: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
+/// The default of `admin.bind`.
+pub(crate) const DEFAULT_BIND: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> AdminConfig {
     let mut section = reader.section(root, "admin");

@@ -135,7 +135,8 @@ const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 /// The longest time for which a cluster may run two releases side by side.
 const UPGRADE_GRACE_MAX: Duration = Duration::from_hours(30 * 24);
 
-const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7400);
+pub(crate) const LISTEN: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7400);
 
 pub(super) fn read(reader: &mut Reader, root: &mut Table) -> ClusterConfig {
     let mut section = reader.section(root, "cluster");

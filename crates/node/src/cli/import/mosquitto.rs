@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use super::mosquitto_bridge::Bridge;
@@ -13,6 +14,7 @@ use super::mosquitto_listener::{Access, Listener, common_file};
 use super::mosquitto_notes::{Note, Protection, Warning};
 use super::{ImportError, mosquitto_acl};
 use crate::base::{pem, text_file};
+use crate::config::{DEFAULT_ADMIN_BIND, DEFAULT_CLUSTER_LISTEN};
 use crate::transport::subject_if_outdated;
 
 /// The range and the default of `mqtt.max_packet_size`.
@@ -68,13 +70,13 @@ struct Converter {
 /// Converts a Mosquitto configuration. `to` is the directory for the password files.
 ///
 /// # Errors
-/// The configuration, an included file or the ACL file cannot be read.
+/// The configuration, an included file or the ACL file cannot be read, or a directory includes itself.
 pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, ImportError> {
     let mut converter = Converter::default();
     for (section, key, value) in DEFAULTS {
         converter.set(section, key, value.to_owned());
     }
-    for line in lines(path, 0)? {
+    for line in lines(path)? {
         let warnings = [
             converter.convert_line(&line).err(),
             certificate_warning(&line),
@@ -89,6 +91,7 @@ pub(super) fn convert(path: &Path, to: &Path) -> Result<Converted, ImportError> 
         Some(line) => converter.convert_rules(&line, to)?,
     };
     converter.complete_chains(to);
+    converter.avoid_listener_ports();
     converter.note_defaults(path);
     Ok(converter.finish(&rules, to))
 }
@@ -229,6 +232,35 @@ impl Converter {
             self.notes.push(chain.note);
             self.secrets.extend(chain.file);
         }
+    }
+
+    /// Moves the admin port if a listener has its address, because clients depend on the listener's
+    /// port. The cluster port gets only a note, since a single node does not open it.
+    fn avoid_listener_ports(&mut self) {
+        let addresses = self.listeners.iter().filter_map(Listener::address);
+        let taken = Vec::from_iter(addresses.map(|it| it.port()));
+        let mut ports = DEFAULT_ADMIN_BIND.port()..=u16::MAX;
+        let free = ports.find(|port| !taken.contains(port));
+        if let (Some(line), Some(port)) = (self.listener_at(DEFAULT_ADMIN_BIND), free) {
+            let bind = SocketAddr::new(DEFAULT_ADMIN_BIND.ip(), port);
+            self.set("admin", "bind", quoted(&bind.to_string()));
+            self.notes.push(line.note(Warning::AdminPortMoved(bind)));
+        }
+        if let Some(line) = self.listener_at(DEFAULT_CLUSTER_LISTEN) {
+            self.notes.push(line.note(Warning::ClusterPort));
+        }
+    }
+
+    /// Returns the line of an enabled listener that prevents binding `own`. `[::]` also covers IPv4.
+    fn listener_at(&self, own: SocketAddr) -> Option<Line> {
+        let overlaps = |other: SocketAddr| {
+            let ip = other.ip().to_canonical();
+            let is_covered = own.ip().is_unspecified() && ip.is_ipv4();
+            other.port() == own.port() && (ip == own.ip() || ip.is_unspecified() || is_covered)
+        };
+        let mut enabled = self.listeners.iter().filter(|it| it.is_enabled());
+        let listener = enabled.find(|it| it.address().is_some_and(overlaps))?;
+        listener.line.clone()
     }
 
     /// Reports the defaults that remain more restrictive than Mosquitto's.

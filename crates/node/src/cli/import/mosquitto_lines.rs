@@ -1,13 +1,12 @@
 //! Reads mosquitto.conf as Mosquitto 2.0 does: its included files, and the value of each line.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::ImportError;
 use super::mosquitto_notes::{Note, Warning};
 use crate::base::text_file;
-
-/// Maximum nesting depth of `include_dir`; deeper files are skipped.
-const INCLUDE_DEPTH_MAX: usize = 8;
 
 /// A configuration line and its location.
 #[derive(Clone, Debug)]
@@ -21,6 +20,12 @@ impl Line {
     /// Returns the name of the option and its value.
     pub(super) fn option(&self) -> (&str, &str) {
         option(&self.text)
+    }
+
+    /// Returns the directory of an `include_dir` line.
+    fn included_directory(&self) -> Option<&Path> {
+        let (name, directory) = self.text.split_once(char::is_whitespace)?;
+        (name == "include_dir").then(|| Path::new(directory.trim()))
     }
 
     /// Returns a note that quotes this line, without its value if that is a secret.
@@ -72,36 +77,74 @@ pub(super) fn boolean(value: &str) -> Result<bool, Warning> {
     }
 }
 
-/// Reads the lines of a configuration file, expanding `include_dir`.
-pub(super) fn lines(path: &Path, depth: usize) -> Result<Vec<Line>, ImportError> {
-    let unreadable = |path: &Path, source| ImportError::Read {
-        path: path.to_owned(),
-        source,
-    };
-    let text = text_file::read_commented(path, |line| option(line).1);
-    let text = text.map_err(|error| unreadable(path, error))?;
-    let mut lines = Vec::new();
-    for (number, text) in text_file::lines(&text) {
-        let words = text.split_once(char::is_whitespace);
-        let Some(("include_dir", directory)) = words else {
-            let file = path.display().to_string();
-            let text = text.to_owned();
-            lines.push(Line { file, number, text });
-            continue;
-        };
-        let directory = Path::new(directory.trim());
-        let entries = std::fs::read_dir(directory).map_err(|error| unreadable(directory, error))?;
-        let files = entries.filter_map(|entry| Some(entry.ok()?.path()));
-        let mut files: Vec<PathBuf> = files
-            .filter(|file| {
-                file.extension()
-                    .is_some_and(|extension| extension == "conf")
-            })
-            .collect();
-        files.sort();
-        for file in files.iter().filter(|_| depth < INCLUDE_DEPTH_MAX) {
-            lines.extend(self::lines(file, depth.saturating_add(1))?);
+/// Reads the lines of a configuration file, expanding its `include_dir` lines. Like Mosquitto, it
+/// does not expand those of the included files.
+///
+/// # Errors
+/// A file cannot be read, or a directory includes itself.
+pub(super) fn lines(path: &Path) -> Result<Vec<Line>, ImportError> {
+    let (mut lines, mut checked) = (Vec::new(), BTreeSet::new());
+    for line in read_file(path)? {
+        check_cycles(&line, &mut Vec::new(), &mut checked)?;
+        match line.included_directory() {
+            Some(directory) => lines.extend(read_directory(directory)?),
+            None => lines.push(line),
         }
     }
     Ok(lines)
+}
+
+/// Fails if `line` leads to one of the directories in `ancestors`, which include it. It reads each
+/// directory at most once, and adds it to `checked`.
+fn check_cycles(
+    line: &Line,
+    ancestors: &mut Vec<PathBuf>,
+    checked: &mut BTreeSet<PathBuf>,
+) -> Result<(), ImportError> {
+    let Some(Ok(path)) = line.included_directory().map(Path::canonicalize) else {
+        return Ok(());
+    };
+    if ancestors.contains(&path) {
+        let (file, line) = (line.file.clone(), line.number);
+        return Err(ImportError::IncludeCycle { file, line, path });
+    }
+    if !checked.insert(path.clone()) {
+        return Ok(());
+    }
+    // An unreadable directory is reported only if it is expanded.
+    let included = read_directory(&path).unwrap_or_default();
+    ancestors.push(path);
+    for line in &included {
+        check_cycles(line, ancestors, checked)?;
+    }
+    ancestors.pop();
+    Ok(())
+}
+
+fn read_directory(directory: &Path) -> Result<Vec<Line>, ImportError> {
+    let entries = std::fs::read_dir(directory).map_err(|error| unreadable(directory, error))?;
+    let mut files = Vec::from_iter(entries.flatten().map(|entry| entry.path()));
+    files.retain(|file| file.extension().is_some_and(|it| it == "conf"));
+    files.sort();
+    let mut lines = Vec::new();
+    for file in files {
+        lines.extend(read_file(&file)?);
+    }
+    Ok(lines)
+}
+
+fn read_file(path: &Path) -> Result<Vec<Line>, ImportError> {
+    let text = text_file::read_commented(path, |line| option(line).1);
+    let text = text.map_err(|error| unreadable(path, error))?;
+    let lines = text_file::lines(&text).map(|(number, text)| Line {
+        file: path.display().to_string(),
+        number,
+        text: text.to_owned(),
+    });
+    Ok(lines.collect())
+}
+
+fn unreadable(path: &Path, source: io::Error) -> ImportError {
+    let path = path.to_owned();
+    ImportError::Read { path, source }
 }

@@ -225,6 +225,11 @@ impl Listener {
             .filter_map(|it| Some(self.line.as_ref()?.note(it?)))
     }
 
+    /// Returns the address to bind, or `None` for a Unix socket or a host name.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.bind()?.parse().ok()
+    }
+
     /// Returns the address or path to bind, or `None` if the host is a name.
     fn bind(&self) -> Option<String> {
         let host = self.host.as_ref().and_then(|line| match line.option() {

@@ -1,5 +1,7 @@
 //! Notes about the lines of a Mosquitto configuration or ACL file that are not converted exactly.
 
+use std::net::SocketAddr;
+
 use serde::{Serialize, Serializer};
 
 use crate::transport::REISSUE_AS_VERSION_3;
@@ -61,6 +63,18 @@ pub(super) enum Warning {
     PayloadSize,
     #[error("the listener accepts only IPv4: set its bind to \"[::]:PORT\" to accept IPv6 too")]
     Ipv4Only,
+    #[error(
+        "this is the default admin port, so admin.bind is now {0}: use --url http://{0} or \
+         HOLDFAST_URL for commands such as `holdfast status`"
+    )]
+    AdminPortMoved(SocketAddr),
+    #[error(
+        "this is the default cluster port: in a cluster, use another one in cluster.listen and \
+         cluster.peers"
+    )]
+    ClusterPort,
+    #[error("skipped: Mosquitto ignores include_dir in an included file")]
+    NestedInclude,
     #[error(
         "the defaults of these limits are stricter than Mosquitto's: listener.max_connections, \
          limits.connect_rate, limits.retained_max, limits.retained_max_bytes, \
@@ -225,6 +239,7 @@ impl Warning {
             "queue_qos0_messages" => Self::QueueQos0,
             "max_inflight_bytes" | "memory_limit" => Self::MemoryLimit,
             "allow_zero_length_clientid" => Self::EmptyClientId,
+            "include_dir" => Self::NestedInclude,
             "http_dir" => Self::HttpDirectory,
             name if name.starts_with("auth_opt_") || name.starts_with("plugin_opt_") => {
                 Self::PluginOption

@@ -429,3 +429,53 @@ fn a_certificate_file_stays_if_its_chain_is_complete_or_unreadable() {
         );
     }
 }
+
+#[test]
+fn the_admin_port_moves_if_a_listener_has_its_address() {
+    for (text, port) in [
+        ("listener 8080 127.0.0.1", 8081),
+        ("listener 8080 ::", 8081),
+        ("port 8080\nlistener 8081", 8082),
+        ("listener 8080 192.0.2.1", 8080),
+    ] {
+        let (loaded, _, notes) = converted(text);
+        let bind = loaded.config.admin.bind;
+        assert_eq!(bind.port(), port, "{text}");
+        let is_reported = notes.contains(&(1, Warning::AdminPortMoved(bind)));
+        assert_eq!(is_reported, port != 8080, "{text}");
+    }
+    let (_, _, notes) = converted("listener 7400 127.0.0.1");
+    assert!(notes.contains(&(1, Warning::ClusterPort)));
+}
+
+#[test]
+fn a_directory_that_includes_itself_is_an_error() {
+    for target in ["a", "link", "b"] {
+        let directory = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("a", directory.path().join("link")).unwrap();
+        let include = format!("include_dir DIR/{target}");
+        let files = [
+            ("mosquitto.conf", "include_dir DIR/a"),
+            ("a/1.conf", include.as_str()),
+            ("b/1.conf", "include_dir DIR/b/../a"),
+        ];
+        let error = convert_files(directory.path(), &files).unwrap_err();
+        assert!(matches!(error, ImportError::IncludeCycle { .. }), "{error}");
+    }
+}
+
+#[test]
+fn only_the_main_file_includes_directories() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = [
+        ("mosquitto.conf", "include_dir DIR/a"),
+        (
+            "a/1.conf",
+            "listener 1884\ninclude_dir DIR/b\ninclude_dir DIR/b",
+        ),
+        ("b/1.conf", "allow_anonymous true"),
+    ];
+    let result = convert_files(directory.path(), &files).unwrap();
+    assert!(result.toml.contains(":1884") && result.toml.contains("anonymous = false"));
+    assert!(has_note(&result, Warning::NestedInclude));
+}
