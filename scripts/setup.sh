@@ -35,6 +35,7 @@ has_mosquitto() { [ -x /usr/sbin/mosquitto ] || command -v mosquitto; }
 has_paho_c() { echo '#include <MQTTClient.h>' | gcc -fsyntax-only -x c -; }
 has_haproxy() { [ -x /usr/sbin/haproxy ] || command -v haproxy; }
 has_nginx() { [ -x /usr/sbin/nginx ]; }
+has_pgbouncer() { [ -x /usr/sbin/pgbouncer ]; }
 has_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb'; }
 has_iptables() { [ -x /usr/sbin/iptables ] || command -v iptables; }
 has_debootstrap() { [ -x /usr/sbin/debootstrap ] || command -v debootstrap; }
@@ -65,6 +66,8 @@ if [ "$purpose" = test ]; then
     need "the mosquitto broker, whose bridge is tested" mosquitto has_mosquitto
     need "nginx, whose configuration is tested" nginx has_nginx
     need "PostgreSQL, to which sinks write" postgresql has_postgres
+    need "PgBouncer, through which sinks write" pgbouncer has_pgbouncer
+    need "OpenSSL, to create certificates as PostgreSQL's manual does" openssl has openssl
     need "the Eclipse Paho C client" libpaho-mqtt-dev has_paho_c
     need "Python 3 with venv, for the clients paho-mqtt and aiomqtt" python3-venv has_venv
     need "Node.js, for the client mqtt.js" nodejs has node
@@ -126,7 +129,7 @@ if [ "${#missing_packages[@]}" -gt 0 ]; then
         exit 1
     fi
     # These packages start services on well-known ports. The tests start their own instances.
-    for service in mosquitto nats-server prometheus haproxy nginx postgresql docker-registry; do
+    for service in mosquitto nats-server prometheus haproxy nginx postgresql pgbouncer docker-registry; do
         [[ " ${missing_packages[*]} " = *" $service "* ]] || continue
         if [ -d /run/systemd/system ]; then
             "${as_root[@]}" systemctl disable --quiet --now "$service.service" || true

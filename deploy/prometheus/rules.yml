@@ -253,6 +253,31 @@ groups:
           summary: 'The queue of sink {{ $labels.sink }} is more than half full'
           description: 'It loses messages once it is full.'
           runbook: docs/operations/alerts.md#holdfastsinkbacklog
+      - alert: HoldfastSinkRejecting
+        expr: 'sum by (job, cluster, sink) (increase(holdfast_sink_rejected_total{job="holdfast"}[5m])) >= 10'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The destination of sink {{ $labels.sink }} rejects many messages'
+          description: 'They go to its rejects table or dead-letter topic.'
+          runbook: docs/operations/alerts.md#holdfastsinkrejecting
+      - alert: HoldfastSinkLostRows
+        expr: 'sum by (job, cluster) (increase(holdfast_messages_dropped_total{job="holdfast",reason="sink_rollback"}[1h])) > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The database of a sink has lost rows that it had confirmed'
+          description: 'The log has their positions.'
+          runbook: docs/operations/alerts.md#holdfastsinklostrows
+      - alert: HoldfastSinkRemoved
+        expr: 'max by (job, cluster) (holdfast_sinks_removed{job="holdfast"}) > 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The queue of a removed sink remains'
+          description: 'No node writes its messages.'
+          runbook: docs/operations/alerts.md#holdfastsinkremoved
       - alert: HoldfastBridgeDown
         expr: 'max by (job, cluster, bridge, direction) (holdfast_bridge_up{job="holdfast"}) == 0'
         for: 1m

@@ -791,6 +791,75 @@ tests:
       - eval_time: 20m
         alertname: HoldfastSinkBacklog
         exp_alerts: []
+  - name: HoldfastSinkRejecting (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sink_rejected_total{job="holdfast",instance="n1:8080",sink="db"}'
+        values: '0+5x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkRejecting
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "sink": "db", "severity": "warning"}
+            exp_annotations:
+              summary: 'The destination of sink db rejects many messages'
+              description: 'They go to its rejects table or dead-letter topic.'
+              runbook: docs/operations/alerts.md#holdfastsinkrejecting
+  - name: HoldfastSinkRejecting (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sink_rejected_total{job="holdfast",instance="n1:8080",sink="db"}'
+        values: '0+1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkRejecting
+        exp_alerts: []
+  - name: HoldfastSinkLostRows (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_messages_dropped_total{job="holdfast",instance="n1:8080",reason="sink_rollback"}'
+        values: '0x5 300x25'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkLostRows
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "severity": "warning"}
+            exp_annotations:
+              summary: 'The database of a sink has lost rows that it had confirmed'
+              description: 'The log has their positions.'
+              runbook: docs/operations/alerts.md#holdfastsinklostrows
+  - name: HoldfastSinkLostRows (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_messages_dropped_total{job="holdfast",instance="n1:8080",reason="sink_rollback"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkLostRows
+        exp_alerts: []
+  - name: HoldfastSinkRemoved (warning) fires
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sinks_removed{job="holdfast",instance="n1:8080"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkRemoved
+        exp_alerts:
+          - exp_labels: {"job": "holdfast", "severity": "warning"}
+            exp_annotations:
+              summary: 'The queue of a removed sink remains'
+              description: 'No node writes its messages.'
+              runbook: docs/operations/alerts.md#holdfastsinkremoved
+  - name: HoldfastSinkRemoved (warning) does not fire
+    interval: 1m
+    input_series:
+      - series: 'holdfast_sinks_removed{job="holdfast",instance="n1:8080"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: HoldfastSinkRemoved
+        exp_alerts: []
   - name: HoldfastBridgeDown (warning) fires
     interval: 1m
     input_series:

@@ -2268,6 +2268,51 @@ paths:
           $ref: '#/components/responses/Unavailable'
         '504':
           $ref: '#/components/responses/TimedOut'
+  /api/v1/sinks/{name}/skip:
+    post:
+      operationId: skipSinkMessage
+      tags: [cluster]
+      summary: Remove the first message from the queue of a sink that cannot write it
+      description: The message is published to the sink's `dead_letter_topic`, or dropped if there is none. The response is 409 if the queue is empty or the sink is writing. Requires the `admin` role.
+      parameters:
+        - name: name
+          in: path
+          required: true
+          description: The name of the sink.
+          schema:
+            type: string
+      responses:
+        '200':
+          description: The message has left the queue.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  position:
+                    type: integer
+                  topic:
+                    type: string
+                  is_dead_letter:
+                    type: boolean
+                    description: Whether a subscriber of the dead-letter topic has the message.
+                required: [position, topic, is_dead_letter]
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '415':
+          $ref: '#/components/responses/NotJson'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
   /api/v1/users:
     get:
       operationId: listUsers
@@ -4053,9 +4098,24 @@ components:
           description: Those that have gone to the rejects table or the dead-letter topic.
         dropped:
           type: integer
-          description: Those that have expired or exceeded a limit, and lost QoS 0 messages.
+          description: Those that have expired or exceeded a limit, lost QoS 0 messages, dead letters without a subscriber, and rows that the database has lost.
         last_error:
           type: [string, 'null']
+        is_rejecting:
+          type: boolean
+          description: Whether the destination has rejected at least ten messages within five minutes.
+        lost_rows:
+          type: [object, 'null']
+          description: The rows that the database was last found to have lost, within the last hour.
+          properties:
+            first_position:
+              type: integer
+            last_position:
+              type: integer
+          required: [first_position, last_position]
+        is_removed:
+          type: boolean
+          description: Whether only its queue remains, because no responding node has the sink. Its `url` is then empty.
       required: [name, state, state_age_s, node, url, backlog, backlog_bytes, queue_percent, oldest_age_s, written, rejected, dropped, last_error]
     Alert:
       type: object
@@ -4089,6 +4149,9 @@ components:
             - shard_without_leader
             - sink_backlog
             - sink_down
+            - sink_lost_rows
+            - sink_rejecting
+            - sink_removed
           description: |-
             - `acknowledgements_stalled`: the node's readiness check `progress` fails.
             - `certificate_expires`: a warning within 14 days of expiry, and critical within 2.

@@ -1,7 +1,9 @@
 //! Sinks write each queued message to PostgreSQL once, and to a webhook at least once.
 
+mod configuration;
 mod postgres;
 mod postgres_faults;
+mod postgres_servers;
 pub(crate) mod webhook;
 
 use std::time::Duration;
@@ -11,7 +13,7 @@ use serde_json::Value;
 use testkit::postgres::Postgres;
 use testkit::{Cluster, ClusterOptions, let_pass, wait_until};
 
-use crate::cli::commands::ask_json;
+use crate::cli::commands::{ask, ask_json};
 use crate::harness::scene::{options, publish_all, publisher};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -62,6 +64,15 @@ async fn wait_for_error(cluster: &Cluster, text: &str) -> Value {
             .is_some_and(|error| error.contains(text))
     })
     .await
+}
+
+async fn wait_for_alert(cluster: &Cluster, text: &str) {
+    wait_until(&format!("an alert has {text:?}"), IN_TIME, async || {
+        let_pass(CHECK_INTERVAL).await;
+        let admin = cluster.admin(cluster.running()[0]);
+        ask(admin, &["alerts"]).await.contains(text)
+    })
+    .await;
 }
 
 async fn wait_for_rows(database: &Postgres, table: &str, count: u64) {

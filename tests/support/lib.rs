@@ -27,6 +27,7 @@ pub mod lines;
 pub mod link;
 pub mod monitor;
 pub mod oracle;
+pub mod pgbouncer;
 pub mod ports;
 pub mod postgres;
 pub mod process;

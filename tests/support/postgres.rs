@@ -176,15 +176,23 @@ impl Postgres {
             .unwrap_or(0)
     }
 
-    async fn try_query(&self, database: &str, sql: &str) -> Result<Vec<String>, String> {
+    /// Returns a command that runs SQL in the database `iot` as a user.
+    #[must_use]
+    pub fn psql_as(&self, user: &str, sql: &str) -> Command {
+        self.psql((user, "iot"), sql)
+    }
+
+    fn psql(&self, (user, database): (&str, &str), sql: &str) -> Command {
         let mut psql = Command::new(self.programs.join("psql"));
-        psql.args(["-XAtq", "-U", "postgres", "-d", database, "-c", sql, "-h"])
-            .arg(self.directory.path());
-        let output = psql
-            .env("PGPORT", self.address().port().to_string())
-            .output()
-            .await
-            .expect("psql starts");
+        psql.args(["-XAtq", "-U", user, "-d", database, "-c", sql, "-h"])
+            .arg(self.directory.path())
+            .env("PGPORT", self.address().port().to_string());
+        psql
+    }
+
+    async fn try_query(&self, database: &str, sql: &str) -> Result<Vec<String>, String> {
+        let output = self.psql(("postgres", database), sql).output().await;
+        let output = output.expect("psql starts");
         let rows = String::from_utf8_lossy(&output.stdout)
             .lines()
             .map(String::from)
@@ -194,17 +202,7 @@ impl Postgres {
     }
 
     fn spawn(&self, program: &str, arguments: Vec<String>) -> Process {
-        // A change of the user clears the signal that ends the process with the test.
-        let user = [
-            format!("--reuid={NOBODY}"),
-            format!("--regid={NOBODY}"),
-            "--clear-groups".to_owned(),
-        ];
-        let user = user.into_iter().filter(|_| geteuid().is_root());
-        let mut all = Vec::from_iter(
-            user.chain(["--pdeathsig=QUIT".to_owned()])
-                .map(OsString::from),
-        );
+        let mut all = as_server_user();
         all.push(self.programs.join(program).into());
         all.extend(arguments.into_iter().map(OsString::from));
         Process::start(&ProcessOptions {
@@ -218,6 +216,19 @@ impl Postgres {
     fn log(&self) -> String {
         fs::read_to_string(self.path("log")).unwrap_or_default()
     }
+}
+
+/// Returns the arguments of `setpriv` that run a server without root, and end it with the test.
+pub(crate) fn as_server_user() -> Vec<OsString> {
+    let mut arguments = Vec::new();
+    if geteuid().is_root() {
+        arguments.push(format!("--reuid={NOBODY}").into());
+        arguments.push(format!("--regid={NOBODY}").into());
+        arguments.push("--clear-groups".into());
+    }
+    // A change of the user clears the signal that ends the process with the test.
+    arguments.push("--pdeathsig=QUIT".into());
+    arguments
 }
 
 impl Drop for Postgres {

@@ -65,7 +65,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::backup::EXPLICIT_CONFIRMATION;
 pub(crate) use self::config::Reload;
-pub(crate) use self::publish::publish_own;
+pub(crate) use self::publish::{OwnMessage, publish_own};
 pub(crate) use self::token::Tokens;
 pub(crate) use self::token::digest_in;
 

@@ -27,6 +27,7 @@
 //! | `GET /alerts` | | [`alerts::Alerts`] |
 //! | `GET /bridges` | | [`bridges::Bridges`] |
 //! | `GET /sinks` | | [`sinks::Sinks`] |
+//! | `POST /sinks/{name}/skip` | | [`sinks::Skipped`] |
 //! | `GET /events` | | a stream of [`events::Event`] |
 //! | `GET /cluster` | | [`cluster::Cluster`] |
 //! | `POST /cluster/members` | [`cluster::NewMembers`] | [`cluster::MembersAdded`] |

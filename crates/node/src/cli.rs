@@ -29,6 +29,7 @@ mod rules;
 mod run;
 mod sessions;
 mod shell;
+mod sinks;
 mod status;
 mod tls;
 mod topics;
@@ -113,7 +114,7 @@ enum Command {
     /// Show the state, backlog and last error of each bridge.
     Bridges(monitor::BridgesArguments),
     /// Show the state, backlog and last error of each sink.
-    Sinks(monitor::SinksArguments),
+    Sinks(sinks::SinksArguments),
     /// Stream cluster events until interrupted.
     Events(monitor::EventsArguments),
     /// Show or change the log level of a node.

@@ -14,15 +14,14 @@ mod destination;
 mod error;
 mod item;
 mod postgres;
+mod removed;
 mod webhook;
 mod writer;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::ClientId;
 use futures::future::{join, join_all};
-use raft_store::SINK_PREFIX;
 use tokio::time::{sleep, timeout};
 
 use self::at_most_once::Buffer;
@@ -33,10 +32,10 @@ use crate::bridge::{POLL_INTERVAL, is_owner};
 use crate::cluster::broker::Broker;
 use crate::cluster::sinks::queue::{self, Queue, QueueError};
 use crate::config::SinkConfig;
+use crate::metrics::count;
 
-/// How often a leader checks for the queues of removed sinks, and how many sessions it reads.
-const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
-const SESSIONS_MAX: usize = 100;
+/// How often a node checks that the queue of a sink that it does not run is still active.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a starting node waits for the owner of a sink to take QoS 0 messages.
 const LISTENER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -46,13 +45,13 @@ pub(crate) async fn run_all(broker: Arc<Broker>) {
         let broker = Arc::clone(&broker);
         async move {
             if let Some(sink) = broker.config.sinks.get(index) {
-                run(&broker, sink).await;
+                join(run(&broker, sink), keep_queue(&broker, sink)).await;
             }
         }
     });
     // Dropping the set stops its tasks.
     let _running = tokio::task::JoinSet::from_iter(sinks);
-    expire_removed(&broker).await;
+    removed::retire_queues(Arc::clone(&broker)).await;
 }
 
 /// Waits until every sink queues its messages. Any node creates a queue, because the leader may not have
@@ -69,10 +68,33 @@ pub(crate) async fn await_queues(broker: Arc<Broker>) {
     join_all(broker.config.sinks.iter().map(create)).await;
 }
 
+/// Declares the queue again if it was deleted or retired through a node that does not have the sink. Never
+/// returns.
+async fn keep_queue(broker: &Broker, sink: &SinkConfig) {
+    loop {
+        ticks::pause(REVIEW_INTERVAL).await;
+        if let Some(queue) = Queue::of(broker, &sink.name)
+            && broker.serving().is_some()
+            && queue.is_missing()
+        {
+            // The owner reports why a declaration fails.
+            queue.declare(sink).await.ok();
+        }
+    }
+}
+
 async fn run(broker: &Arc<Broker>, sink: &SinkConfig) {
     let Some(queue) = Queue::of(broker, &sink.name) else {
         return;
     };
+    count::sinks::register(&sink.name);
+    for parameter in sink.ignored_parameters() {
+        tracing::warn!(
+            name = sink.name,
+            parameter,
+            "a parameter of a sink's URL is ignored"
+        );
+    }
     loop {
         broker
             .sinks
@@ -137,35 +159,6 @@ async fn own(broker: &Broker, sink: &SinkConfig, queue: &Queue<'_>, buffer: &Buf
                     Some(error.to_string()),
                 );
                 sleep(POLL_INTERVAL).await;
-            }
-        }
-    }
-}
-
-/// Lets the queues of the sinks expire that the leader of their shard does not have. During a rolling
-/// change, a later leader that has the sink reverses this. Never returns.
-async fn expire_removed(broker: &Broker) {
-    let first = ClientId::new(SINK_PREFIX).ok();
-    loop {
-        ticks::pause(REMOVED_INTERVAL).await;
-        let mut names = Vec::new();
-        for shard in broker.shards.iter().filter(|it| it.is_leader()) {
-            let mut after = first.clone();
-            while names.len() < SESSIONS_MAX
-                && let Some(view) =
-                    shard.with_machine(|it| it.sessions_after(after.as_ref(), 1).pop())
-                && let Some(name) = view.client_id.as_str().strip_prefix(SINK_PREFIX)
-            {
-                names.push(name.to_owned());
-                after = Some(view.client_id);
-            }
-        }
-        names.retain(|name| broker.config.sinks.iter().all(|it| it.name != *name));
-        for name in names {
-            if let Some(queue) = Queue::of(broker, &name)
-                && queue.expire().await.is_ok_and(|has_changed| has_changed)
-            {
-                tracing::info!(name, "the queue of a removed sink will expire");
             }
         }
     }

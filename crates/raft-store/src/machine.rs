@@ -235,6 +235,8 @@ struct SessionRecord {
     /// The deliveries from the session's next position on.
     queue: Option<Box<PagedQueue>>,
     widening: Widening,
+    /// See [`SinkQueue::confirmed`].
+    confirmed: u64,
     /// Deliveries from this position on are unsaved, so those that complete before the next save
     /// are never written. `u64::MAX` for a new session until its first save, because the tables may
     /// still contain deliveries of the client's previous session.

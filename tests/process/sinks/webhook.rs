@@ -13,10 +13,13 @@ use serde_json::{Value, json};
 use testkit::ports::Port;
 use testkit::{Cluster, wait_until};
 
-use super::{IN_TIME, V5, publish, wait_for_error, wait_for_status, wait_until_written, with_sink};
+use super::{
+    IN_TIME, V5, publish, wait_for_alert, wait_for_error, wait_for_status, wait_until_written,
+    with_sink,
+};
 use crate::harness::access::{Files, add_users, connected};
 use crate::harness::exchange::take;
-use crate::harness::operator::insist;
+use crate::harness::operator::{command, insist};
 use crate::harness::scene::{payloads, publisher};
 
 #[derive(Clone, Debug)]
@@ -43,7 +46,8 @@ impl Request {
 #[derive(Default)]
 struct Log {
     requests: Vec<Request>,
-    /// The statuses of the next responses. Afterward, it is 422 for a body with `poison`, and otherwise 200.
+    /// The statuses of the next responses. Afterward, it is 422 for a body with `poison`, 500 for one
+    /// with `crash`, and otherwise 200.
     script: VecDeque<u16>,
 }
 
@@ -58,11 +62,12 @@ async fn respond(
     body: Bytes,
 ) -> impl axum::response::IntoResponse {
     let mut log = log.lock().unwrap();
-    let is_poison = String::from_utf8_lossy(&body).contains("poison");
-    let status = log
-        .script
-        .pop_front()
-        .unwrap_or(if is_poison { 422 } else { 200 });
+    let status = match (log.script.pop_front(), String::from_utf8_lossy(&body)) {
+        (Some(status), _) => status,
+        (None, text) if text.contains("poison") => 422,
+        (None, text) if text.contains("crash") => 500,
+        (None, _) => 200,
+    };
     log.requests.push(Request {
         at: Instant::now(),
         headers,
@@ -104,7 +109,12 @@ impl Webhook {
         accepted.flat_map(|it| it.events()).collect()
     }
 
-    fn accepted(&self) -> Vec<String> {
+    /// Discards the rest of the script.
+    pub(super) fn recover(&self) {
+        self.log.lock().unwrap().script.clear();
+    }
+
+    pub(super) fn accepted(&self) -> Vec<String> {
         let events = self.accepted_events().into_iter();
         events
             .map(|it| it["data"].as_str().unwrap().to_owned())
@@ -268,10 +278,62 @@ async fn qos_0_messages_beyond_the_buffer_are_counted() {
     )
     .await;
     wait_for_status(&cluster, "the excess is counted", |it| it["dropped"] == 50).await;
-    webhook.log.lock().unwrap().script.clear();
+    webhook.recover();
     wait_for_status(&cluster, "the others are written", |it| {
         it["written"] == 10_001
     })
     .await;
     assert_eq!(webhook.accepted()[1..], payloads("n", 0..10_000));
+}
+
+#[tokio::test]
+async fn a_wrong_endpoint_waits_and_rejections_without_a_subscriber_are_counted_and_alerted() {
+    let name = "a_wrong_endpoint_waits_and_rejections_without_a_subscriber_are_counted_and_alerted";
+    let webhook = Webhook::start(&[415; 100]).await;
+    let sink = webhook.sink("dead_letter_topic = \"dead\"");
+    let cluster = Cluster::start(name, with_sink(1, &sink)).await;
+    publish(&cluster, &payloads("n", 0..5)).await;
+    wait_for_alert(
+        &cluster,
+        "with a backlog of 5: the webhook responded with status 415",
+    )
+    .await;
+    webhook.recover();
+    publish(&cluster, &payloads("poison", 0..10)).await;
+    let status = wait_until_written(&cluster).await;
+    assert!(
+        status["rejected"] == 10 && status["dropped"] == 10,
+        "{status}"
+    );
+    assert_eq!(webhook.accepted(), payloads("n", 0..5));
+    wait_for_alert(&cluster, "sink_rejecting").await;
+}
+
+#[tokio::test]
+async fn batches_shrink_to_a_failing_message_which_an_operator_skips() {
+    let name = "batches_shrink_to_a_failing_message_which_an_operator_skips";
+    let webhook = Webhook::start(&[503]).await;
+    let sink = webhook.sink("batch_max = 8\ndead_letter_topic = \"dead\"");
+    let cluster = Cluster::start(name, with_sink(1, &sink)).await;
+    let mut operator = publisher(&cluster, 1, "operator", V5).await;
+    operator.subscribe("dead", Qos::AtLeastOnce).await;
+    let mut sent = payloads("n", 0..9);
+    sent.insert(3, "crash".to_owned());
+    publish(&cluster, &sent).await;
+    wait_for_status(&cluster, "only the failing message blocks", |it| {
+        it["backlog"] == 7 && it["state"] == "stalled"
+    })
+    .await;
+    let skipped = command(&cluster, 1, "sinks skip hook").await.out;
+    assert!(
+        skipped.contains("message 4 on sensors/a: it is now a dead letter"),
+        "{skipped}"
+    );
+    assert_eq!(take(&mut operator, 1).await[0].payload, "crash");
+    wait_until_written(&cluster).await;
+    assert_eq!(webhook.accepted(), payloads("n", 0..9));
+    for (sink, error) in [("hook", "is empty"), ("other", "no sink with that name")] {
+        let refused = command(&cluster, 1, &format!("sinks skip {sink}")).await;
+        assert!(refused.error.contains(error), "{}", refused.error);
+    }
 }

@@ -74,7 +74,7 @@ pub(super) async fn list(
     alerts.extend(risk_alerts(&nodes));
     let outages = super::bridges::outages(&nodes).into_iter();
     alerts.extend(outages.map(|(node, detail)| warning(AlertName::BridgeDown, node, detail)));
-    let sinks = super::sinks::alerts(&nodes).into_iter();
+    let sinks = super::sinks::alerts(&cluster.broker, &nodes).into_iter();
     alerts.extend(sinks.map(|(name, node, detail)| warning(name, node, detail)));
     let stalled = super::groups::stalled(&nodes);
     alerts.extend(stalled.map(|(node, detail)| warning(AlertName::MemberStalled, node, detail)));

@@ -67,6 +67,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         sinks::report(&broker)
             .iter()
             .for_each(count::sinks::backlog);
+        count::sinks::removed(sinks::count_retired(&broker));
         for bridge in bridges::report(&broker) {
             if let Some(backlog) = bridge.backlog {
                 gauge!(BRIDGE_BACKLOG_MESSAGES, "bridge" => bridge.name).set(real_u64(backlog));

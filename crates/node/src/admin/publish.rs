@@ -80,13 +80,26 @@ pub(super) async fn publish(
     })
 }
 
-/// Publishes a message of the broker itself. Returns whether every recipient has accepted it.
-pub(crate) async fn publish_own(broker: &Broker, message: Message) -> bool {
+/// What has become of a message of the broker itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OwnMessage {
+    /// It has a recipient, and every recipient has accepted it.
+    Accepted,
+    NoSubscriber,
+    /// A recipient has rejected it, or has not responded.
+    Failed,
+}
+
+/// Publishes a message of the broker itself.
+pub(crate) async fn publish_own(broker: &Broker, message: Message) -> OwnMessage {
     let Some(local) = broker.serving() else {
-        return false;
+        return OwnMessage::Failed;
     };
-    let outcome = forward(broker, &local, message).await;
-    outcome.is_ok_and(|it| !it.refused)
+    match forward(broker, &local, message).await {
+        Ok(Outcome { refused: true, .. }) | Err(_) => OwnMessage::Failed,
+        Ok(Outcome { matched: true, .. }) => OwnMessage::Accepted,
+        Ok(_) => OwnMessage::NoSubscriber,
+    }
 }
 
 /// Validates a message against this node's configuration, and converts it.

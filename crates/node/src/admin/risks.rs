@@ -1,7 +1,10 @@
 //! What the reports of all nodes show that none of them shows alone: settings that differ, slow
 //! links, and conditions under which a ready cluster may not survive a failure or a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::query::Nodes;
 use crate::api::cluster::DifferingSetting;
@@ -60,10 +63,34 @@ pub(super) fn shared_settings(broker: &Broker) -> BTreeMap<String, String> {
             "sys_topics.presence",
             config.sys_topics.presence.to_string(),
         ),
+        (
+            "sink",
+            describe_topics(config.sinks.iter().map(|it| (&it.name, &it.topics))),
+        ),
+        (
+            "bridge",
+            describe_topics(config.bridges.iter().map(|it| (&it.name, &it.topics))),
+        ),
     ];
     settings
         .map(|(name, value)| (name.to_owned(), value))
         .into()
+}
+
+/// Lists sinks or bridges by name, each with a hash of its topics, which may be many.
+fn describe_topics<'a, T: Debug + 'a>(
+    all: impl Iterator<Item = (&'a String, &'a Vec<T>)>,
+) -> String {
+    let mut described = BTreeSet::new();
+    for (name, topics) in all {
+        let topics = BTreeSet::from_iter(topics.iter().map(|topic| format!("{topic:?}")));
+        let hash = xxh3_64(Vec::from_iter(topics).concat().as_bytes()) >> 40;
+        described.insert(format!("{name} (topics {hash:06x})"));
+    }
+    if described.is_empty() {
+        return "none".to_owned();
+    }
+    Vec::from_iter(described).join(" and ")
 }
 
 fn reports(nodes: &Nodes) -> impl Iterator<Item = &Node> {

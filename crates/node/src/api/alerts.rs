@@ -56,6 +56,9 @@ pub(crate) enum AlertName {
     ShardWithoutLeader,
     SinkBacklog,
     SinkDown,
+    SinkLostRows,
+    SinkRejecting,
+    SinkRemoved,
     /// A value from a later release.
     #[serde(untagged)]
     Unknown(String),
@@ -68,6 +71,9 @@ impl fmt::Display for AlertName {
             Self::BridgeDown => "bridge_down",
             Self::SinkBacklog => "sink_backlog",
             Self::SinkDown => "sink_down",
+            Self::SinkLostRows => "sink_lost_rows",
+            Self::SinkRejecting => "sink_rejecting",
+            Self::SinkRemoved => "sink_removed",
             Self::CertificateExpires => "certificate_expires",
             Self::CrlExpires => "crl_expires",
             Self::DeliveryStalled => "delivery_stalled",

@@ -1,4 +1,4 @@
-//! The state of the sinks: `GET /sinks`.
+//! The state of the sinks: `GET /sinks` and `POST /sinks/{name}/skip`.
 
 use serde::{Deserialize, Serialize};
 
@@ -37,9 +37,37 @@ pub(crate) struct Sink {
     pub(crate) written: u64,
     /// The messages that have gone to the rejects table or the dead-letter topic.
     pub(crate) rejected: u64,
-    /// The messages that have expired or exceeded a limit, and lost QoS 0 messages.
+    /// The messages that have expired, exceeded a limit or were lost: at QoS 0, as a dead letter without a
+    /// subscriber, or by the database.
     pub(crate) dropped: u64,
     pub(crate) last_error: Option<String>,
+    /// Whether it has set many messages aside recently.
+    #[serde(default)]
+    pub(crate) is_rejecting: bool,
+    /// The rows that its database has lost within the last hour.
+    #[serde(default)]
+    pub(crate) lost_rows: Option<LostRows>,
+    /// Whether only its queue remains, because no responding node has the sink.
+    #[serde(default)]
+    pub(crate) is_removed: bool,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
+}
+
+/// The positions of rows that a database had confirmed, and no longer has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct LostRows {
+    pub(crate) first_position: u64,
+    pub(crate) last_position: u64,
+}
+
+/// The message that was removed from the queue of a sink.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Skipped {
+    pub(crate) position: u64,
+    pub(crate) topic: String,
+    /// Whether a subscriber of the dead-letter topic has it. Otherwise it was dropped.
+    pub(crate) is_dead_letter: bool,
 }

@@ -19,6 +19,8 @@ use super::error::BridgeError;
 use super::subscriber::packet_ids;
 use super::{BridgeTask, POLL_INTERVAL, mapping};
 use crate::access::reserved;
+use crate::admin::query::Cluster;
+use crate::api::bridges::Bridge;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::{bridges, session_purge};
@@ -34,12 +36,23 @@ const NEW_SESSION_FILTER: &str = "$bridge/new";
 const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
 const SESSIONS_MAX: usize = 1_000;
 
-/// Gives `mqtt.session_expiry_max` to the sessions of the bridges that the leader of their shard does
-/// not have. During a rolling change, a later leader that has the bridge reverses this. Never returns.
+/// Gives `mqtt.session_expiry_max` to the session of a bridge once every member has reported that it lacks
+/// the bridge. A node that runs the bridge later reverses this. Never returns.
 pub(crate) async fn expire_removed(broker: Arc<Broker>) {
+    let cluster = Cluster::new(Arc::clone(&broker));
     loop {
         ticks::pause(REMOVED_INTERVAL).await;
         for (name, client_id) in removed_sessions(&broker) {
+            let uses_session = |bridge: &Bridge| {
+                client_id.as_str()
+                    == format!("{}/{}/{}", reserved::BRIDGE, bridge.name, bridge.direction)
+            };
+            if cluster
+                .may_any_node(|node| node.bridges.iter().any(uses_session))
+                .await
+            {
+                continue;
+            }
             let expiry_s = broker.config.mqtt.session_expiry_max_s;
             match visit(&broker, &name, &client_id, expiry_s).await {
                 Ok(_) => tracing::info!(

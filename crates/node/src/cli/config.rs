@@ -99,6 +99,14 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             for warning in unreadable_files::warnings(config) {
                 warn(&warning);
             }
+            for sink in &config.sinks {
+                for parameter in sink.ignored_parameters() {
+                    let name = &sink.name;
+                    warn(&format!(
+                        "sink {name:?}: the URL parameter {parameter} is ignored"
+                    ));
+                }
+            }
             let kind = if config.cluster.is_single_node() {
                 "a single node".to_owned()
             } else {

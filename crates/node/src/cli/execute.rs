@@ -69,7 +69,7 @@ fn execute(command: &Command, format: OutputFormat) -> Result<(), CliError> {
         Command::Healthcheck(arguments) => status::healthcheck(arguments, format),
         Command::Alerts(arguments) => monitor::alerts(arguments, format),
         Command::Bridges(arguments) => monitor::bridges(arguments, format),
-        Command::Sinks(arguments) => monitor::sinks(arguments, format),
+        Command::Sinks(arguments) => super::sinks::sinks(arguments, format),
         Command::Events(arguments) => monitor::events(arguments, format),
         Command::Log(arguments) => monitor::log(arguments, format),
         Command::Members(arguments) => members::members(arguments, format),

@@ -1,4 +1,4 @@
-//! `holdfast alerts`, `bridges`, `sinks`, `events` and `log`: monitoring a running cluster.
+//! `holdfast alerts`, `bridges`, `events` and `log`: monitoring a running cluster.
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -10,7 +10,6 @@ use super::{CliError, example};
 use crate::api::alerts::Alerts;
 use crate::api::bridges::{Bridge, Bridges};
 use crate::api::config::{EffectiveConfig, LogLevel, NewLogLevel};
-use crate::api::sinks::{Sink, Sinks};
 
 /// Arguments of `holdfast alerts`.
 #[derive(Debug, Args)]
@@ -24,14 +23,6 @@ pub(super) struct AlertsArguments {
 #[derive(Debug, Args)]
 #[command(after_help = example("holdfast bridges"))]
 pub(super) struct BridgesArguments {
-    #[command(flatten)]
-    api: ApiArguments,
-}
-
-/// Arguments of `holdfast sinks`.
-#[derive(Debug, Args)]
-#[command(after_help = example("holdfast sinks"))]
-pub(super) struct SinksArguments {
     #[command(flatten)]
     api: ApiArguments,
 }
@@ -138,46 +129,13 @@ pub(super) fn bridges(arguments: &BridgesArguments, format: OutputFormat) -> Res
     Ok(())
 }
 
-/// Runs `holdfast sinks`.
-///
-/// # Errors
-/// The node is unreachable or rejects the request.
-pub(super) fn sinks(arguments: &SinksArguments, format: OutputFormat) -> Result<(), CliError> {
-    const HEADINGS: [&str; 10] = [
-        "SINK",
-        "STATE",
-        "NODE",
-        "BACKLOG",
-        "OLDEST (S)",
-        "WRITTEN",
-        "REJECTED",
-        "DROPPED",
-        "URL",
-        "LAST ERROR",
-    ];
-    let response: Document<Sinks> = arguments.api.api()?.get("/api/v1/sinks")?;
-    let row = |sink: &Sink| {
-        vec![
-            sink.name.clone(),
-            sink.state.to_string(),
-            cell(sink.node),
-            sink.backlog.to_string(),
-            cell(sink.oldest_age_s),
-            sink.written.to_string(),
-            sink.rejected.to_string(),
-            sink.dropped.to_string(),
-            sink.url.clone(),
-            cell(sink.last_error.as_ref()),
-        ]
-    };
-    let rows: Vec<Vec<String>> = response.sinks.iter().map(row).collect();
-    let text = listing("no sinks", &HEADINGS, &rows, &response.incomplete);
-    print_result(format, &response, &text);
-    Ok(())
-}
-
 /// Formats a table, and a warning for each node that is missing from it.
-fn listing(empty: &str, headings: &[&str], rows: &[Vec<String>], missing: &[u16]) -> String {
+pub(super) fn listing(
+    empty: &str,
+    headings: &[&str],
+    rows: &[Vec<String>],
+    missing: &[u16],
+) -> String {
     let mut lines = vec![if rows.is_empty() {
         empty.to_owned()
     } else {

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use crate::base::postgres_url::PostgresUrl;
 use crate::config::{BridgeConfig, Config, SinkConfig, SinkTarget};
 
 /// Paths, each with the key that names it.
@@ -47,6 +48,10 @@ fn sink_files(sink: &SinkConfig) -> Files {
     match &sink.target {
         SinkTarget::Postgres(keys) => {
             files.extend(named("password_file", keys.password_file.as_deref()));
+            if let Ok(url) = PostgresUrl::parse(sink.url.expose()) {
+                let of_url = url.files().into_iter();
+                files.extend(of_url.map(|(key, path)| (key, path.to_owned())));
+            }
         }
         SinkTarget::Http(keys) => {
             for (_, path) in &keys.header_files {

@@ -1,9 +1,11 @@
 //! What the cluster knows about sinks: their queues, the stamps of their messages, and their status.
 
+pub(crate) mod dead_letter;
 pub(crate) mod queue;
 
-use std::collections::BTreeMap;
-use std::time::{Instant, SystemTime};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant, SystemTime};
 
 use codec::{ClientId, Message, Utf8};
 use parking_lot::Mutex;
@@ -12,13 +14,19 @@ use raft_store::{Feature, ShardId, SinkQueue};
 use self::queue::Queue;
 use crate::api::UnknownFields;
 use crate::api::bridges::BridgeState;
-use crate::api::sinks::Sink;
+use crate::api::sinks::{LostRows, Sink};
 use crate::base::timestamp;
 use crate::cluster::broker::Broker;
 use crate::config::SinkConfig;
 use crate::delivery::stamp::{self, Stamp};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::{self, losses};
+
+/// A sink is reported as rejecting while it has set this many messages aside within this time.
+const REJECTIONS_MIN: usize = 10;
+const REJECTIONS_PERIOD: Duration = Duration::from_secs(300);
+/// How long lost rows are reported.
+const ROLLBACK_PERIOD: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Debug, Default)]
 struct Status {
@@ -28,6 +36,33 @@ struct Status {
     rejected: u64,
     dropped: u64,
     last_error: Option<String>,
+    /// When the last [`REJECTIONS_MIN`] messages were set aside, oldest first.
+    rejections: VecDeque<Instant>,
+    /// When the database was last found to have lost rows, and their positions.
+    rollback: Option<(Instant, RangeInclusive<u64>)>,
+}
+
+impl Status {
+    fn record_rejection(&mut self, now: Instant) {
+        self.rejected = self.rejected.saturating_add(1);
+        if self.rejections.len() == REJECTIONS_MIN {
+            self.rejections.pop_front();
+        }
+        self.rejections.push_back(now);
+    }
+
+    fn is_rejecting(&self, now: Instant) -> bool {
+        let is_recent = |at: &Instant| now.duration_since(*at) < REJECTIONS_PERIOD;
+        self.rejections.len() == REJECTIONS_MIN && self.rejections.iter().all(is_recent)
+    }
+
+    fn lost_rows(&self, now: Instant) -> Option<LostRows> {
+        let (at, positions) = self.rollback.as_ref()?;
+        (now.duration_since(*at) < ROLLBACK_PERIOD).then(|| LostRows {
+            first_position: *positions.start(),
+            last_position: *positions.end(),
+        })
+    }
 }
 
 /// The status of each sink on this node, by name.
@@ -59,7 +94,8 @@ impl Sinks {
     }
 
     /// Counts messages that the destination has accepted.
-    pub(crate) fn add_written(&self, name: &str, messages: u64) {
+    pub(crate) fn add_written(&self, name: &str, messages: usize) {
+        let messages = u64::try_from(messages).unwrap_or(u64::MAX);
         count::sinks::written(name, messages);
         self.with_status(name, |it| it.written = it.written.saturating_add(messages));
     }
@@ -68,8 +104,16 @@ impl Sinks {
     pub(crate) fn add_rejected(&self, name: &str, reason: String) {
         count::sinks::rejected(name);
         self.with_status(name, |it| {
-            (it.rejected, it.last_error) = (it.rejected.saturating_add(1), Some(reason));
+            it.record_rejection(Instant::now());
+            it.last_error = Some(reason);
         });
+    }
+
+    /// Counts the messages that a database has lost after it had confirmed them.
+    pub(crate) fn add_rollback(&self, name: &str, positions: RangeInclusive<u64>) {
+        let (_, count) = positions.size_hint();
+        self.add_dropped(name, LossCause::SinkRollback, count.unwrap_or(usize::MAX));
+        self.with_status(name, |it| it.rollback = Some((Instant::now(), positions)));
     }
 
     /// Counts messages that the sink has dropped.
@@ -125,35 +169,57 @@ impl Broker {
 /// Describes the sinks in this node's configuration.
 pub(crate) fn report(broker: &Broker) -> Vec<Sink> {
     let sinks = broker.config.sinks.iter();
-    sinks.filter_map(|it| describe(broker, it)).collect()
+    let configured = |sink: &SinkConfig| {
+        let queue = Queue::of(broker, &sink.name)?;
+        let status = broker.sinks.with_status(&sink.name, |it| it.clone());
+        Some(Sink {
+            url: sink.url.to_string(),
+            ..describe(broker, &sink.name, &queue, status)
+        })
+    };
+    sinks.filter_map(configured).collect()
 }
 
-fn describe(broker: &Broker, sink: &SinkConfig) -> Option<Sink> {
-    let (queue, status) = (
-        Queue::of(broker, &sink.name)?,
-        broker.sinks.with_status(&sink.name, |it| it.clone()),
-    );
+/// Describes the queues of the sinks that are not in this node's configuration.
+pub(crate) fn report_unconfigured(broker: &Broker) -> Vec<Sink> {
+    let queues = Queue::unconfigured(broker).into_iter();
+    let sinks = queues.map(|(name, queue)| describe(broker, &name, &queue, Status::default()));
+    sinks.collect()
+}
+
+/// Returns the number of queues that take no messages, because no node has their sinks.
+pub(crate) fn count_retired(broker: &Broker) -> usize {
+    let queues = Queue::unconfigured(broker).into_iter();
+    let stored = queues.filter_map(|(_, queue)| queue.stored());
+    stored.filter(|it| !queue::is_active(it)).count()
+}
+
+fn describe(broker: &Broker, name: &str, queue: &Queue<'_>, status: Status) -> Sink {
+    let now = Instant::now();
     let stored = queue.stored();
     let backlog = stored.as_ref().and_then(|it| it.view.stored);
     let is_owner = status.state != BridgeState::Inactive;
     // Every replica observes these drops.
     let overflow = is_owner.then(|| losses::of_client(queue.client_id.as_str()).dropped);
-    Some(Sink {
-        name: sink.name.clone(),
+    Sink {
+        name: name.to_owned(),
+        is_rejecting: status.is_rejecting(now),
+        lost_rows: status.lost_rows(now),
+        is_removed: false,
         node: is_owner.then_some(broker.node.0),
         state: status.state,
         state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
-        url: sink.url.to_string(),
+        url: String::new(),
         backlog: backlog.map_or(0, |it| it.queued.try_into().unwrap_or(u64::MAX)),
         backlog_bytes: backlog.map_or(0, |it| it.queued_bytes),
         queue_percent: stored.as_ref().and_then(percent_used).unwrap_or(0),
-        oldest_age_s: oldest_age_s(broker, &queue),
+        oldest_age_s: oldest_age_s(broker, queue),
         written: status.written,
         rejected: status.rejected,
         dropped: status.dropped.saturating_add(overflow.unwrap_or(0)),
         last_error: status.last_error,
         other: UnknownFields::new(),
-    })
+    }
 }
 
 /// Returns how much of its nearest limit a queue uses.
@@ -180,4 +246,32 @@ fn oldest_age_s(broker: &Broker, queue: &Queue<'_>) -> Option<u64> {
         || broker.ages.age_s(queue.shard.id(), oldest.body),
         |it| now_ms.saturating_sub(it.unix_ms) / 1_000,
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sink_is_rejecting_only_while_many_rejections_are_recent() {
+        let (mut status, start) = (Status::default(), Instant::now());
+        for _ in 0..REJECTIONS_MIN {
+            assert!(!status.is_rejecting(start));
+            status.record_rejection(start);
+        }
+        assert!(status.is_rejecting(start));
+        status.record_rejection(start + REJECTIONS_PERIOD);
+        assert!(!status.is_rejecting(start + REJECTIONS_PERIOD));
+    }
+
+    #[test]
+    fn lost_rows_are_reported_for_a_while() {
+        let start = Instant::now();
+        let status = Status {
+            rollback: Some((start, 4..=9)),
+            ..Status::default()
+        };
+        assert_eq!(status.lost_rows(start).unwrap().last_position, 9);
+        assert_eq!(status.lost_rows(start + ROLLBACK_PERIOD), None);
+    }
 }

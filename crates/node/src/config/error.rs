@@ -11,6 +11,7 @@ use codec::DecodeError;
 use super::acl::TopicError;
 use super::units::{show_duration, show_size};
 use super::value::{Origin, quote};
+use crate::base::postgres_url::PostgresUrlError;
 use crate::base::redaction;
 use crate::base::server_url::UrlError;
 
@@ -87,6 +88,8 @@ pub(super) enum ValueError {
     ListSyntax,
     #[error(transparent)]
     Url(#[from] UrlError),
+    #[error(transparent)]
+    PostgresUrl(#[from] PostgresUrlError),
     #[error(transparent)]
     AclTopic(#[from] TopicError),
     #[error("cannot bridge {}: expected a valid topic filter that is not a shared subscription, and prefixes without wildcards", quote(.filter))]

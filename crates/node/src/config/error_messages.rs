@@ -114,7 +114,7 @@ const INVALID_FILES: &[&str] = &[
     "[auth]\nfirst_user = \"alice\"",
     // Sinks.
     "[[sink]]\nname = \"a\"\ntopics = [\"#\"]",
-    "[[sink]]\nname = \"a\"\nurl = \"postgres://x:pw@x/a?sslmode=verify-ca\"\ntopics = [\"#\"]",
+    "[[sink]]\nname = \"a\"\nurl = \"postgres://x:pw@x/a?sslpassword=pw\"\ntopics = [\"#\"]",
     "[[sink]]\nname = \"a\"\nurl = \"postgres://x/a\"\ntopics = [\"$share/g/a\"]",
     "[[sink]]\nname = \"a\"\nurl = \"postgres://x/a\"\ntopics = [\"#\"]\ntable = \"a; drop\"",
     "[[sink]]\nname = \"a\"\nurl = \"postgres://x/a\"\ntopics = [\"#\"]\nbatch_max = 5",

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use codec::{TopicFilter, TopicName};
-use http::{HeaderName, Uri};
+use http::HeaderName;
 
 use super::bridge::{is_name, optional_string};
 use super::error::ValueError;
@@ -12,8 +12,9 @@ use super::reader::{Reader, Section};
 use super::value::{Origin, Table};
 use crate::base::postgres_url::PostgresUrl;
 use crate::base::secret_url::SecretUrl;
+use crate::base::server_url::HttpUrl;
 
-const URL: &str = "https://HOST/PATH, http://HOST/PATH or postgres://USER@HOST/DATABASE, optionally with ?sslmode=disable, require or verify-full";
+const URL: &str = "https://HOST/PATH, http://HOST/PATH or postgres://USER@HOST/DATABASE";
 const FILTER: &str = "a topic filter that is not a shared subscription, such as \"sensors/#\"";
 const HEADER: &str = "\"NAME FILE\" with a path that starts with / or ./, such as \"Authorization /etc/holdfast/webhook-token\"";
 const TABLE: &str = "TABLE or SCHEMA.TABLE, each up to 50 lower-case letters, digits or '_'";
@@ -81,6 +82,12 @@ pub(crate) struct HttpSink {
 }
 
 impl SinkConfig {
+    /// Returns the parameters of the sink's URL that have no effect.
+    pub(crate) fn ignored_parameters(&self) -> Vec<&'static str> {
+        let url = PostgresUrl::parse(self.url.expose());
+        url.map(|url| url.ignored).unwrap_or_default()
+    }
+
     /// Returns whether the sink writes the messages of a topic.
     pub(crate) fn matches(&self, topic: &TopicName) -> bool {
         let mut filters = self.topics.iter();
@@ -241,14 +248,12 @@ fn path(section: &mut Section<'_>, key: &'static str) -> Option<PathBuf> {
 }
 
 fn check_url(url: &str) -> Result<(), ValueError> {
-    let is_http = |url: Uri| {
-        matches!(url.scheme_str(), Some("http" | "https"))
-            && url.host().is_some_and(|it| !it.is_empty())
-    };
-    let is_valid = PostgresUrl::parse(url).is_some() || url.parse().is_ok_and(is_http);
-    is_valid
-        .then_some(())
-        .ok_or_else(|| ValueError::expected(URL))
+    if PostgresUrl::has_scheme(url) {
+        PostgresUrl::parse(url)?;
+        return Ok(());
+    }
+    HttpUrl::parse(url).map_err(|error| ValueError::url(error, URL))?;
+    Ok(())
 }
 
 /// The limit leaves space for the suffixes of the other tables.

@@ -91,7 +91,9 @@ impl Negotiated {
             proof: None,
         };
         negotiated.check_connack(broker, connect)?;
-        broker.admit_session(&negotiated.client_id)?;
+        if !origin.is_bridge {
+            broker.admit_session(&negotiated.client_id)?;
+        }
         Ok(negotiated)
     }
 

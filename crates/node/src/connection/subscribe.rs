@@ -182,7 +182,11 @@ impl Connection {
             SessionStore::Transient(session) => session.subscription_count(),
         };
         let max = self.broker.config.mqtt.subscriptions_max;
-        let max = usize::try_from(max).unwrap_or(usize::MAX);
+        let max = if self.client.origin.is_bridge {
+            usize::MAX
+        } else {
+            usize::try_from(max).unwrap_or(usize::MAX)
+        };
         let left = max.saturating_sub(known);
         SubscriptionQuota {
             left,
@@ -204,13 +208,15 @@ impl Connection {
         if filter.is_shared() && !config.shared_subscriptions {
             return self.reject_filter(filter, NO_SHARED);
         }
-        if filter.has_wildcards() && !config.wildcard_subscriptions {
+        // The limits for clients do not apply to the subscriptions of bridges, sinks and the admin API.
+        let is_client = !self.client.origin.is_bridge;
+        if is_client && filter.has_wildcards() && !config.wildcard_subscriptions {
             return self.reject_filter(filter, NO_WILDCARDS);
         }
         let lacks_queue = filter.is_shared()
             && self.local.routes.is_lending()
             && group_queue_id(filter).is_none();
-        if lacks_queue || !config.accepts_topic(filter.as_str()) {
+        if lacks_queue || (is_client && !config.accepts_topic(filter.as_str())) {
             let cause = Row {
                 reason_code: ReasonCode::TopicFilterInvalid,
                 ..LossCause::Topic.row()

@@ -380,6 +380,10 @@ pub(crate) enum LossCause {
     Reserved,
     RetainedFull,
     SessionEnded,
+    /// A webhook has rejected the message, and its dead letter has no subscriber.
+    SinkRejected,
+    /// The database of a sink has lost the row after it had confirmed it.
+    SinkRollback,
     /// The message has QoS 0, and the destination of a sink has not taken it in time.
     SinkUnavailable,
     /// The subscriber gets a newer retained message on the topic instead.
@@ -423,6 +427,8 @@ impl LossCause {
                 "the Payload Format Indicator specifies UTF-8, but the payload is not valid UTF-8",
             ),
             Self::PeerQueueFull => row("peer_queue_full", ReasonCode::Success, ""),
+            Self::SinkRejected => row("sink_rejected", ReasonCode::Success, ""),
+            Self::SinkRollback => row("sink_rollback", ReasonCode::Success, ""),
             Self::SinkUnavailable => row("sink_unavailable", ReasonCode::Success, ""),
             Self::Purged => row("purged", ReasonCode::Success, ""),
             Self::QueueFull => row(

@@ -115,6 +115,8 @@ pub(crate) const SINK_OLDEST_AGE_SECONDS: &str = "holdfast_sink_oldest_age_secon
 pub(crate) const SINK_QUEUE_USAGE_RATIO: &str = "holdfast_sink_queue_usage_ratio";
 /// Messages that the destination of the sink has accepted. Label `sink`.
 pub(crate) const SINK_MESSAGES_TOTAL: &str = "holdfast_sink_messages_total";
+/// Queues that remain although no node has their sinks.
+pub(crate) const SINKS_REMOVED: &str = "holdfast_sinks_removed";
 /// Messages that the sink has moved to its rejects table or dead-letter topic. Label `sink`.
 pub(crate) const SINK_REJECTED_TOTAL: &str = "holdfast_sink_rejected_total";
 /// Messages forwarded by a bridge. Labels `bridge`, `direction`.

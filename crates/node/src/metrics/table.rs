@@ -5,7 +5,7 @@ use super::metric::{ENTRIES, Metric, SECONDS, counter, gauge, histogram};
 use super::names::*;
 
 /// All metrics except the process metrics, which are in `metrics/process.rs`.
-pub(crate) const TABLE: [Metric; 124] = [
+pub(crate) const TABLE: [Metric; 125] = [
     gauge(CONNECTIONS, "Open client connections."),
     counter(CONNECTIONS_OPENED_TOTAL, "Client connections accepted."),
     counter(
@@ -160,6 +160,10 @@ pub(crate) const TABLE: [Metric; 124] = [
     counter(
         SINK_REJECTED_TOTAL,
         "Messages that the sink has moved to its rejects table or dead-letter topic.",
+    ),
+    gauge(
+        SINKS_REMOVED,
+        "Queues that remain although no node has their sinks.",
     ),
     gauge(
         BRIDGE_UP,

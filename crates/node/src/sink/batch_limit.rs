@@ -1,28 +1,56 @@
-//! PURE. The size of a batch, which a slow trigger can make exceed the timeout.
+//! PURE. The size of a batch, which the destination may be unable to take within its limits or in time.
 //!
 //! Invariant: every full batch that succeeds raises the limit, so a stall that has ended leaves no trace.
 
-use std::time::Duration;
+/// What a failed write shows about the size of its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SizeHint {
+    /// The destination has not examined the batch.
+    Unrelated,
+    /// The error can have many causes, one of which is the size.
+    Possible,
+    /// The batch was too slow or too large.
+    Likely,
+}
 
 /// The most messages in the next batch, besides the destination's own limit.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct BatchLimit(Option<usize>);
+pub(super) struct BatchLimit {
+    limit: Option<usize>,
+    /// The size of the last batch that has failed.
+    failed: usize,
+}
 
 impl BatchLimit {
     pub(super) fn within(self, max: usize) -> usize {
-        self.0.map_or(max, |it| it.min(max))
+        self.limit.map_or(max, |limit| limit.min(max))
     }
 
-    /// Records that a batch of `len` messages has timed out.
-    pub(super) fn halve(&mut self, len: usize) {
-        self.0 = Some(len.div_ceil(2));
+    /// Records that a batch of `len` messages has failed. Unless its size is the likely cause, a batch is
+    /// repeated once as it is, so that a webhook can recognize it by its key.
+    pub(super) fn record_failure(&mut self, len: usize, hint: SizeHint) {
+        if hint == SizeHint::Unrelated {
+            return;
+        }
+        if hint == SizeHint::Likely || self.failed > 0 {
+            self.limit = Some(len.div_ceil(2));
+        }
+        self.failed = len;
     }
 
-    /// Records that a batch of `len` messages has succeeded.
-    pub(super) fn raise(&mut self, len: usize, took: Duration, timeout: Duration) {
-        let divisor = if took < timeout / 2 { 1 } else { 8 };
-        if let Some(limit) = self.0.as_mut().filter(|limit| len >= **limit) {
-            *limit = limit.saturating_add(limit.div_ceil(divisor));
+    /// Records that a batch of `len` messages has succeeded. The limit grows slowly toward the size that
+    /// has failed, and doubles once that size has succeeded.
+    pub(super) fn record_success(&mut self, len: usize) {
+        if len >= self.failed {
+            self.failed = 0;
+        }
+        if let Some(limit) = self.limit.as_mut().filter(|limit| len >= **limit) {
+            let growth = if self.failed > 0 {
+                limit.div_ceil(8)
+            } else {
+                *limit
+            };
+            *limit = limit.saturating_add(growth);
         }
     }
 }
@@ -31,19 +59,15 @@ impl BatchLimit {
 mod tests {
     use super::*;
 
-    const TIMEOUT: Duration = Duration::from_secs(1);
-
-    /// Returns the sizes of the batches that succeed after one message has timed out.
-    fn batches(attempts: usize, cost_ms: fn(u64) -> u64) -> Vec<usize> {
-        let (mut limit, mut sizes) = (BatchLimit::default(), Vec::new());
-        limit.halve(1);
+    /// Returns the sizes of the batches that succeed, for a destination that takes up to `capacity`.
+    fn batches(mut limit: BatchLimit, attempts: usize, capacity: usize) -> Vec<usize> {
+        let mut sizes = Vec::new();
         for _ in 0..attempts {
             let len = limit.within(2_000);
-            let took = Duration::from_millis(cost_ms(len.try_into().unwrap()));
-            if took >= TIMEOUT {
-                limit.halve(len);
+            if len > capacity {
+                limit.record_failure(len, SizeHint::Possible);
             } else {
-                limit.raise(len, took, TIMEOUT);
+                limit.record_success(len);
                 sizes.push(len);
             }
         }
@@ -51,17 +75,32 @@ mod tests {
     }
 
     #[test]
-    fn batches_recover_after_a_stall_even_if_every_commit_is_slow() {
-        assert_eq!(batches(12, |_| 5).last(), Some(&2_000));
-        assert_eq!(batches(60, |_| 900).last(), Some(&2_000));
+    fn batches_recover_after_a_stall() {
+        let mut limit = BatchLimit::default();
+        limit.record_failure(1, SizeHint::Likely);
+        assert_eq!(batches(limit, 12, usize::MAX).last(), Some(&2_000));
     }
 
     #[test]
-    fn most_batches_succeed_if_every_row_is_slow() {
-        let sizes = batches(100, |rows| 10 * rows);
-        assert!(
-            sizes.len() > 80 && sizes[10..].iter().all(|it| *it >= 50),
-            "{sizes:?}"
-        );
+    fn most_batches_succeed_whatever_the_capacity_of_the_destination() {
+        for capacity in [30, 100, 1_999] {
+            let sizes = batches(BatchLimit::default(), 100, capacity);
+            let is_large = |len: &usize| *len >= capacity / 2;
+            assert!(sizes.len() > 70 && sizes.iter().all(is_large), "{sizes:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_failure_that_the_size_can_explain_shrinks_a_batch() {
+        let sizes_after = |hint| {
+            let mut limit = BatchLimit::default();
+            [(); 3].map(|()| {
+                limit.record_failure(limit.within(16), hint);
+                limit.within(16)
+            })
+        };
+        assert_eq!(sizes_after(SizeHint::Unrelated), [16, 16, 16]);
+        assert_eq!(sizes_after(SizeHint::Possible), [16, 8, 4]);
+        assert_eq!(sizes_after(SizeHint::Likely), [8, 4, 2]);
     }
 }

@@ -1,10 +1,13 @@
 //! Messages in the JSON format of CloudEvents 1.0. The bytes depend only on the stream and the message, so
 //! every retry has the same body.
 
+use std::borrow::Cow;
+use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mime::Mime;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
@@ -18,16 +21,16 @@ struct Attributes<'a> {
     id: &'a str,
     source: String,
     r#type: &'static str,
-    subject: &'a str,
+    subject: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
     datacontenttype: &'a str,
     mqttqos: u8,
     mqttretain: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    mqttclientid: Option<&'a str>,
+    mqttclientid: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    mqttusername: Option<&'a str>,
+    mqttusername: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     mqttproperties: Option<String>,
 }
@@ -43,20 +46,11 @@ pub(super) fn id(stream: &str, item: &Item) -> String {
 /// Encodes one event.
 pub(super) fn encode(sink: &str, id: &str, item: &Item) -> String {
     let message = &item.message;
-    let declared = message
-        .properties
-        .content_type
+    let declared = message.properties.content_type.as_ref();
+    let declared = declared.and_then(|text| media_type(text.as_str()));
+    let is_declared_json = declared
         .as_ref()
-        .map(codec::Utf8::as_str)
-        .filter(|it| !it.is_empty());
-    let is_declared_json = declared.map(|it| {
-        it.split(';')
-            .next()
-            .unwrap_or(it)
-            .trim()
-            .to_ascii_lowercase()
-            .ends_with("json")
-    });
+        .map(|it| it.subtype() == mime::JSON || it.suffix() == Some(mime::JSON));
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let (content_type, member, data) = match std::str::from_utf8(&message.payload) {
         // The text is embedded as it is, so that numbers keep their precision.
@@ -81,18 +75,53 @@ pub(super) fn encode(sink: &str, id: &str, item: &Item) -> String {
         id,
         source: format!("/holdfast/sinks/{sink}"),
         r#type: "holdfast.message",
-        subject: message.topic.as_str(),
+        subject: attribute(message.topic.as_str()),
         time: item.stamp.as_ref().map(|it| time(it.unix_ms)),
-        datacontenttype: declared.unwrap_or(content_type),
+        datacontenttype: declared.as_ref().map_or(content_type, Mime::as_ref),
         mqttqos: message.qos.as_u8(),
         mqttretain: message.retain,
-        mqttclientid: item.client_id(),
-        mqttusername: item.user(),
-        mqttproperties: item.properties(),
+        mqttclientid: item.client_id().map(attribute),
+        mqttusername: item.user().map(attribute),
+        mqttproperties: item.properties().map(|json| attribute(&json).into_owned()),
     };
     let attributes = serde_json::to_string(&attributes).unwrap_or_default();
     let open = attributes.strip_suffix('}').unwrap_or(&attributes);
     format!("{open},\"{member}\":{data}}}")
+}
+
+/// Parses the Content Type of a message, for which MQTT allows any text.
+fn media_type(text: &str) -> Option<Mime> {
+    let parsed: Mime = text.parse().ok()?;
+    let is_name = |name: &str| name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    let is_valid = text.is_ascii()
+        && !text.contains(is_forbidden)
+        && is_name(parsed.type_().as_str())
+        && is_name(parsed.subtype().as_str());
+    is_valid.then_some(parsed)
+}
+
+/// Returns whether CloudEvents forbids a character in an attribute: control characters and noncharacters.
+fn is_forbidden(character: char) -> bool {
+    let code = u32::from(character);
+    character.is_control() || (0xFDD0..=0xFDEF).contains(&code) || code & 0xFFFE == 0xFFFE
+}
+
+/// Replaces each forbidden character with its JSON escape sequence, as visible text.
+fn attribute(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_forbidden) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if !is_forbidden(character) {
+            escaped.push(character);
+            continue;
+        }
+        for unit in character.encode_utf16(&mut [0; 2]) {
+            write!(escaped, "\\u{unit:04x}").ok();
+        }
+    }
+    Cow::Owned(escaped)
 }
 
 #[cfg(test)]
@@ -125,6 +154,35 @@ mod tests {
             let event: Value =
                 serde_json::from_str(&encode("s", "s-1", &Item::new(Some(1), message))).unwrap();
             assert_eq!((&event[member], &event["id"]), (&expected, &json!("s-1")));
+        }
+    }
+
+    #[test]
+    fn an_event_is_valid_whatever_the_publisher_declares() {
+        for (declared, content_type, is_object) in [
+            ("json", "application/json", true),
+            ("text/", "application/json", true),
+            ("*/*", "application/json", true),
+            ("a/b\r\nc: d", "application/json", true),
+            ("Application/JSON; a=b", "application/json; a=b", true),
+            ("application/senml+json", "application/senml+json", true),
+            ("application/x-ndjson", "application/x-ndjson", false),
+        ] {
+            let message = Message {
+                topic: "a\nb".try_into().unwrap(),
+                payload: "{}".into(),
+                qos: Qos::AtLeastOnce,
+                retain: false,
+                properties: MessageProperties {
+                    content_type: Some(declared.try_into().unwrap()),
+                    ..MessageProperties::default()
+                },
+            };
+            let event: Value =
+                serde_json::from_str(&encode("s", "s-1", &Item::new(Some(1), message))).unwrap();
+            assert_eq!(event["datacontenttype"], content_type, "{declared}");
+            assert_eq!(event["data"].is_object(), is_object, "{declared}");
+            assert_eq!(event["subject"], r"a\u000ab");
         }
     }
 }

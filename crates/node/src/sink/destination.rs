@@ -21,16 +21,26 @@ pub(super) enum Destination<'a> {
     Webhook(Box<Webhook<'a>>),
 }
 
+/// The result of a write that has succeeded.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Written {
+    /// The messages that the destination did not have already.
+    pub(super) new: usize,
+    /// The position of a database's checkpoint before the write.
+    pub(super) checkpoint: Option<u64>,
+}
+
 impl<'a> Destination<'a> {
-    /// Reads the files of the sink, and connects. A database also returns its checkpoint.
+    /// Reads the files of the sink, and connects. A database also returns its checkpoint, which starts at
+    /// the position `confirmed` if it is new.
     pub(super) async fn open(
         sink: &'a SinkConfig,
         stream: &'a str,
+        confirmed: u64,
     ) -> Result<(Self, Option<Checkpoint>), SinkError> {
         match &sink.target {
             SinkTarget::Postgres(keys) => {
-                let (database, checkpoint) =
-                    in_time(sink, Database::open(sink, keys, stream)).await?;
+                let (database, checkpoint) = Database::open(sink, keys, stream, confirmed).await?;
                 Ok((Self::Database(Box::new(database)), Some(checkpoint)))
             }
             SinkTarget::Http(keys) => Ok((
@@ -48,30 +58,51 @@ impl<'a> Destination<'a> {
         }
     }
 
-    /// Writes all messages or none. Returns how many the destination did not have already.
+    /// Writes all messages or none.
     pub(super) async fn write(
         &self,
         sink: &SinkConfig,
         items: &[Item],
-    ) -> Result<usize, SinkError> {
+    ) -> Result<Written, SinkError> {
         match self {
             Self::Database(database) => in_time(sink, database.write(items)).await,
-            Self::Webhook(webhook) => webhook.write(items).await.map(|()| items.len()),
+            Self::Webhook(webhook) => {
+                webhook.write(items).await?;
+                Ok(Written {
+                    new: items.len(),
+                    checkpoint: None,
+                })
+            }
         }
     }
 
-    /// Sets aside a message that [`SinkError::is_rejection`]. Returns whether that is new, or the error if
-    /// there is no place for it.
+    /// Advances the checkpoint of a database over messages that are not written, so that their absence
+    /// is not taken for a loss.
+    pub(super) async fn advance(&self, sink: &SinkConfig, position: u64) -> Result<(), SinkError> {
+        match self {
+            Self::Database(database) => in_time(sink, database.advance(position)).await,
+            Self::Webhook(_) => Ok(()),
+        }
+    }
+
+    /// Sets aside a message that [`SinkError::is_rejection`]. Returns the error if there is no place
+    /// for it.
     pub(super) async fn reject(
         &self,
         broker: &Broker,
         sink: &SinkConfig,
         item: &Item,
         error: SinkError,
-    ) -> Result<bool, SinkError> {
+    ) -> Result<Written, SinkError> {
         match self {
             Self::Database(database) => in_time(sink, database.reject(item, &error)).await,
-            Self::Webhook(webhook) => webhook.reject(broker, item, error).await.map(|()| true),
+            Self::Webhook(webhook) => {
+                webhook.reject(broker, item, error).await?;
+                Ok(Written {
+                    new: 1,
+                    checkpoint: None,
+                })
+            }
         }
     }
 
@@ -84,7 +115,8 @@ impl<'a> Destination<'a> {
     }
 }
 
-async fn in_time<T>(
+/// Limits a request to the sink's `timeout`.
+pub(super) async fn in_time<T>(
     sink: &SinkConfig,
     request: impl Future<Output = Result<T, SinkError>>,
 ) -> Result<T, SinkError> {

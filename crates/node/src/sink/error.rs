@@ -6,22 +6,26 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
-use tokio_postgres::error::SqlState;
+use tokio_postgres::error::{DbError, SqlState};
 
+use super::batch_limit::SizeHint;
 use crate::api::bridges::BridgeState;
+use crate::base::postgres_url::PostgresUrlError;
 use crate::cluster::sinks::queue::QueueError;
 use crate::transport::trust::{self, TrustError};
 
 /// The longest `Retry-After` that is honored.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// The statuses that reject the content of a request. The others concern the URL, the credentials or the
-/// state of the server.
-const PERMANENT: [StatusCode; 4] = [
+/// state of the server. So does 415, because every request has the same Content-Type.
+const PERMANENT: [StatusCode; 3] = [
     StatusCode::BAD_REQUEST,
     StatusCode::PAYLOAD_TOO_LARGE,
-    StatusCode::UNSUPPORTED_MEDIA_TYPE,
     StatusCode::UNPROCESSABLE_ENTITY,
 ];
+/// The function of the server that reports a row without a partition. That error has the SQLSTATE of a
+/// violated constraint, and its text depends on the server's language.
+const FIND_PARTITION: &str = "ExecFindPartition";
 /// The SQLSTATE classes that concern the connection, the transaction, the privileges, the schema or the
 /// state of the server. Any other rejects a row: a trigger can raise whichever it likes.
 const RETRIED_CLASSES: [&str; 19] = [
@@ -48,6 +52,10 @@ pub(super) enum SinkError {
     Timeout(Duration),
     #[error("{}", describe_postgres(.0))]
     Postgres(#[from] tokio_postgres::Error),
+    #[error(transparent)]
+    Url(#[from] PostgresUrlError),
+    #[error("cannot resolve the host of the database: {0}; check the sink's url")]
+    Lookup(#[source] io::Error),
     #[error("the database has closed the connection")]
     Closed,
     #[error("the checkpoint of the sink has been deleted, and is created again")]
@@ -69,19 +77,49 @@ impl SinkError {
         if let Self::Status { status, .. } = self {
             return PERMANENT.contains(status);
         }
-        self.sql_state().is_some_and(rejects_row)
+        self.reported().is_some_and(rejects_row)
     }
 
-    /// Returns whether a smaller batch may succeed.
-    pub(super) fn is_too_slow(&self) -> bool {
-        matches!(self, Self::Timeout(_)) || self.sql_state() == Some(&SqlState::QUERY_CANCELED)
+    /// Returns whether the size of a batch can explain why it has failed.
+    pub(super) fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Timeout(_) => SizeHint::Likely,
+            Self::Status { status, .. } => match status.as_u16() {
+                408 | 413 | 504 => SizeHint::Likely,
+                429 | 500.. => SizeHint::Possible,
+                _ => SizeHint::Unrelated,
+            },
+            Self::Request(error) => hint_of_request(error),
+            Self::Postgres(error) => match error.code().map(SqlState::code) {
+                // `statement_timeout` and `transaction_timeout`.
+                Some("57014" | "25P04") => SizeHint::Likely,
+                // The privileges or the schema.
+                Some(code) if code.starts_with("42") => SizeHint::Unrelated,
+                // A pooler may just close the connection.
+                Some(_) | None => SizeHint::Possible,
+            },
+            Self::Closed => SizeHint::Possible,
+            Self::Queue(_)
+            | Self::Unreadable(_)
+            | Self::File { .. }
+            | Self::Trust(_)
+            | Self::Url(_)
+            | Self::Lookup(_)
+            | Self::NoCheckpoint
+            | Self::DeadLetter => SizeHint::Unrelated,
+        }
     }
 
-    fn sql_state(&self) -> Option<&SqlState> {
+    /// Returns whether the destination has responded, with an error.
+    pub(super) fn is_response(&self) -> bool {
+        self.reported().is_some() || matches!(self, Self::Status { .. })
+    }
+
+    fn reported(&self) -> Option<&DbError> {
         let Self::Postgres(error) = self else {
             return None;
         };
-        error.code()
+        error.as_db_error()
     }
 
     /// Returns the delay that the destination has requested.
@@ -93,17 +131,33 @@ impl SinkError {
     }
 
     pub(super) fn state(&self) -> BridgeState {
-        match self.sql_state().is_some() || matches!(self, Self::Status { .. }) {
-            true => BridgeState::Stalled,
-            false => BridgeState::Disconnected,
+        if self.is_response() {
+            BridgeState::Stalled
+        } else {
+            BridgeState::Disconnected
         }
     }
 }
 
-fn rejects_row(state: &SqlState) -> bool {
-    !RETRIED_CLASSES
-        .iter()
-        .any(|class| state.code().starts_with(class))
+fn hint_of_request(error: &ureq::Error) -> SizeHint {
+    if let ureq::Error::Timeout(_) = error {
+        return SizeHint::Likely;
+    }
+    // A server may close the connection instead of reading a large request.
+    if matches!(error, ureq::Error::Io(error) if error.kind() != io::ErrorKind::ConnectionRefused) {
+        return SizeHint::Possible;
+    }
+    SizeHint::Unrelated
+}
+
+/// Returns whether the content of a row explains an error.
+fn rejects_row(error: &DbError) -> bool {
+    let code = error.code().code();
+    !lacks_partition(error) && !RETRIED_CLASSES.iter().any(|class| code.starts_with(class))
+}
+
+fn lacks_partition(error: &DbError) -> bool {
+    error.routine() == Some(FIND_PARTITION) && *error.code() == SqlState::CHECK_VIOLATION
 }
 
 fn describe_postgres(error: &tokio_postgres::Error) -> String {
@@ -114,13 +168,22 @@ fn describe_postgres(error: &tokio_postgres::Error) -> String {
         let cause = cause.unwrap_or_default();
         let advice = if cause.contains("password missing") {
             "set password_file"
+        } else if cause.contains("does not allow writes") {
+            "connect to the primary"
         } else {
             "check the sink's url, and that the database is running"
         };
         return format!("{error}{cause}; {advice}");
     };
     let code = reported.code().code();
-    if rejects_row(reported.code()) {
+    if lacks_partition(reported) {
+        // Only the detail of this error quotes the row.
+        return format!(
+            "{}; create that partition, or a default one",
+            reported.message()
+        );
+    }
+    if rejects_row(reported) {
         // Its text may quote the payload.
         return format!(
             "the database rejected a statement with SQLSTATE {code}: see the rejects table, or else its log"
@@ -152,8 +215,10 @@ fn advise_http(status: StatusCode) -> &'static str {
         300..=399 => ": redirects are not followed, so set url to their target",
         401 | 403 => ": check header_files and hmac_secret_file",
         404 | 405 | 410 => ": check the sink's url",
+        415 => ": make the webhook accept CloudEvents, or set a Content-Type in header_files",
+        500 => ": if it fails on the first message of the queue, run `holdfast sinks skip`",
         _ if PERMANENT.contains(&status) => {
-            ": correct the webhook; only dead_letter_topic lets later messages pass"
+            ": correct the webhook; only dead_letter_topic or `holdfast sinks skip` lets later messages pass"
         }
         _ => "",
     }

@@ -21,7 +21,7 @@ pub(super) struct Item {
 pub(super) struct Checkpoint {
     /// 0 before the first.
     pub(super) position: u64,
-    /// See [`Item::digest`].
+    /// See [`Item::digest`]; 0 if the message at that position was not written.
     pub(super) digest: i64,
 }
 

@@ -3,17 +3,15 @@
 //! One statement locks the checkpoint of the stream, inserts only the rows behind it, and advances it. Any
 //! owner may therefore repeat any batch at any time, and no lock is held across a round trip.
 
+mod connect;
 mod sql;
 mod tls;
 
-use tokio_postgres::Client;
-use tokio_postgres::config::SslMode;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
+use self::connect::{Connector, Session};
 use self::sql::Tables;
-use super::destination::read_secret;
+use super::destination::{Written, in_time, read_secret};
 use super::error::SinkError;
 use super::item::{Checkpoint, Item};
 use crate::base::postgres_url::PostgresUrl;
@@ -21,58 +19,56 @@ use crate::config::{PostgresSink, SinkConfig};
 
 /// A connection to the database of a sink.
 pub(super) struct Database {
-    client: Client,
-    /// Reads and writes the socket.
-    _connection: AbortOnDropHandle<()>,
-    closed: CancellationToken,
+    session: Session,
     stream: String,
     insert_messages: String,
     insert_rejects: String,
+    advance_checkpoint: String,
 }
 
 impl Database {
-    /// Connects, creates the tables that are missing, and returns the checkpoint of the stream.
+    /// Connects, creates the tables that are missing, and returns the checkpoint of the stream. A new
+    /// checkpoint starts at the position `confirmed`.
     pub(super) async fn open(
         sink: &SinkConfig,
         keys: &PostgresSink,
         stream: &str,
+        confirmed: u64,
     ) -> Result<(Self, Checkpoint), SinkError> {
-        let PostgresUrl {
-            mut config,
-            verifies,
-        } = PostgresUrl::parse(sink.url.expose()).ok_or(SinkError::Closed)?;
+        let mut url = PostgresUrl::parse(sink.url.expose())?;
         if let Some(path) = &keys.password_file {
-            config.password(read_secret("password_file", path)?);
+            url.config.password(read_secret("password_file", path)?);
         }
-        if sink.ca.is_some() {
-            config.ssl_mode(SslMode::Require);
+        if let Some(ca) = &sink.ca {
+            tls::apply_ca(&mut url.tls, ca);
         }
-        config.application_name(format!("holdfast {stream}"));
-        let (client, connection) = config
-            .connect(tls::connector(sink.ca.as_deref(), verifies)?)
-            .await?;
-        let (closed, tables) = (CancellationToken::new(), Tables::new(keys));
-        let guard = closed.clone().drop_guard();
+        if url.config.get_application_name().is_none() {
+            url.config.application_name(format!("holdfast {stream}"));
+        }
+        let connector = Connector {
+            url: &url,
+            tls: tls::connector(&url.tls)?,
+            timeout: url.connect_timeout.unwrap_or(sink.timeout),
+        };
+        let tables = Tables::new(keys, stream);
         let database = Self {
-            client,
-            _connection: AbortOnDropHandle::new(tokio::spawn(async move {
-                // The next request returns the reason.
-                drop((connection.await, guard));
-            })),
-            closed,
+            session: connector.connect().await?,
             stream: stream.to_owned(),
             insert_messages: tables.insert_messages(),
             insert_rejects: tables.insert_rejects(),
+            advance_checkpoint: tables.advance_checkpoint(),
         };
-        let checkpoint = database.prepare(&tables).await?;
+        let checkpoint = in_time(sink, database.prepare(&tables, confirmed)).await?;
         Ok((database, checkpoint))
     }
 
-    async fn prepare(&self, tables: &Tables) -> Result<Checkpoint, SinkError> {
-        let client = &self.client;
-        client.batch_execute(sql::COMMIT_DURABLY).await?;
+    async fn prepare(&self, tables: &Tables, confirmed: u64) -> Result<Checkpoint, SinkError> {
+        let (client, mark) = (&self.session.client, sql::mark(&self.stream));
         // Without the privilege, the sink waits for the lock instead.
-        client.batch_execute(sql::END_FORMER_OWNERS).await.ok();
+        client
+            .query_typed(sql::END_FORMER_OWNERS, &[(&mark, Type::TEXT)])
+            .await
+            .ok();
         for (name, definition) in tables.definitions() {
             // Even IF NOT EXISTS requires the privilege to create a table.
             let exists = client
@@ -83,9 +79,11 @@ impl Database {
                 client.batch_execute(&create).await?;
             }
         }
-        let stream = [(&self.stream as &(dyn ToSql + Sync), Type::TEXT)];
+        let position = confirmed.cast_signed();
+        let parameters: [(&(dyn ToSql + Sync), Type); 2] =
+            [(&self.stream, Type::TEXT), (&position, Type::INT8)];
         let row = client
-            .query_typed_one(&tables.open_checkpoint(), &stream)
+            .query_typed_one(&tables.open_checkpoint(), &parameters)
             .await?;
         Ok(Checkpoint {
             position: row.try_get::<_, i64>(0)?.cast_unsigned(),
@@ -93,14 +91,30 @@ impl Database {
         })
     }
 
-    /// Inserts messages, and returns how many were new.
-    pub(super) async fn write(&self, items: &[Item]) -> Result<usize, SinkError> {
+    /// Advances the checkpoint over messages that are not written.
+    pub(super) async fn advance(&self, position: u64) -> Result<(), SinkError> {
+        let position = position.cast_signed();
+        let parameters: [(&(dyn ToSql + Sync), Type); 2] =
+            [(&self.stream, Type::TEXT), (&position, Type::INT8)];
+        let client = &self.session.client;
+        client
+            .query_typed(&self.advance_checkpoint, &parameters)
+            .await?;
+        Ok(())
+    }
+
+    /// Inserts messages.
+    pub(super) async fn write(&self, items: &[Item]) -> Result<Written, SinkError> {
         self.insert(&self.insert_messages, items, items.last(), "")
             .await
     }
 
-    /// Inserts a message into the rejects table, and returns whether it was new.
-    pub(super) async fn reject(&self, item: &Item, error: &SinkError) -> Result<bool, SinkError> {
+    /// Inserts a message into the rejects table.
+    pub(super) async fn reject(
+        &self,
+        item: &Item,
+        error: &SinkError,
+    ) -> Result<Written, SinkError> {
         let reported = if let SinkError::Postgres(it) = error {
             it.as_db_error()
         } else {
@@ -109,7 +123,7 @@ impl Database {
         let reason = reported
             .map(|it| format!("{}: {}", it.code().code(), it.message()))
             .unwrap_or_default();
-        let inserted = match self
+        match self
             .insert(
                 &self.insert_rejects,
                 std::slice::from_ref(item),
@@ -124,12 +138,11 @@ impl Database {
                     .await
             }
             result => result,
-        };
-        Ok(inserted? > 0)
+        }
     }
 
     pub(super) async fn closed(&self) {
-        self.closed.cancelled().await;
+        self.session.closed.cancelled().await;
     }
 
     /// `last` is the original of the last item, which becomes the checkpoint.
@@ -139,7 +152,7 @@ impl Database {
         items: &[Item],
         last: Option<&Item>,
         reason: &str,
-    ) -> Result<usize, SinkError> {
+    ) -> Result<Written, SinkError> {
         fn column<'a, T>(items: &'a [Item], value: impl Fn(&'a Item) -> T) -> Vec<T> {
             items.iter().map(value).collect()
         }
@@ -169,12 +182,19 @@ impl Database {
             (&reason, Type::TEXT),
         ];
         // This returns only after the commit, which a deferred constraint can still fail.
-        let rows = self.client.query_typed(statement, &parameters).await?;
+        let rows = self
+            .session
+            .client
+            .query_typed(statement, &parameters)
+            .await?;
         let before: i64 = rows.first().ok_or(SinkError::NoCheckpoint)?.try_get(0)?;
-        Ok(positions
+        let new = positions
             .iter()
-            .filter(|it| it.is_none_or(|it| it > before))
-            .count())
+            .filter(|it| it.is_none_or(|it| it > before));
+        Ok(Written {
+            new: new.count(),
+            checkpoint: Some(before.cast_unsigned()),
+        })
     }
 }
 

@@ -3,7 +3,6 @@
 use std::io;
 use std::time::SystemTime;
 
-use codec::{Message, Qos, Utf8};
 use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, HeaderValue};
 use ring::hmac;
@@ -14,11 +13,13 @@ use super::cloud_event;
 use super::destination::read_secret;
 use super::error::SinkError;
 use super::item::Item;
-use crate::admin::publish_own;
+use crate::admin::{OwnMessage, publish_own};
 use crate::base::retry_after::parse_retry_after;
 use crate::base::version::VERSION;
 use crate::cluster::broker::Broker;
+use crate::cluster::sinks::dead_letter;
 use crate::config::{HttpSink, SinkConfig};
+use crate::metrics::causes::LossCause;
 use crate::transport::trust::{self, CaSource, HttpLimits};
 
 /// The most bytes of a response that are read, so that its connection can be used again.
@@ -128,7 +129,8 @@ impl<'a> Webhook<'a> {
             .map_err(|closed| ureq::Error::Io(io::Error::other(closed)))?
     }
 
-    /// Publishes a rejected message to the dead-letter topic, or returns the error if there is none.
+    /// Publishes a rejected message to the dead-letter topic, or returns the error if there is none. A dead
+    /// letter without a subscriber is counted as lost.
     pub(super) async fn reject(
         &self,
         broker: &Broker,
@@ -140,28 +142,21 @@ impl<'a> Webhook<'a> {
         else {
             return Err(error);
         };
-        let mut letter = Message {
-            topic: topic.clone(),
-            qos: item.message.qos.max(Qos::AtLeastOnce),
-            retain: false,
-            ..item.message.clone()
+        let origin = dead_letter::Origin {
+            sink: &self.sink.name,
+            id: &cloud_event::id(self.stream, item),
+            reason: status.as_str(),
         };
-        let id = cloud_event::id(self.stream, item);
-        let added = [
-            ("holdfast-topic", item.message.topic.as_str()),
-            ("holdfast-sink", self.sink.name.as_str()),
-            ("holdfast-id", id.as_str()),
-            ("holdfast-reason", status.as_str()),
-        ];
-        let added = added
-            .into_iter()
-            .filter_map(|(name, value)| Utf8::try_from(name).ok().zip(Utf8::try_from(value).ok()));
-        letter.properties.user_properties.extend(added);
-        letter.properties.message_expiry_interval = None;
-        publish_own(broker, letter)
-            .await
-            .then_some(())
-            .ok_or(SinkError::DeadLetter)
+        let letter = dead_letter::of(&item.message, topic, &origin);
+        match publish_own(broker, letter).await {
+            OwnMessage::Accepted => Ok(()),
+            OwnMessage::NoSubscriber => {
+                let sinks = &broker.sinks;
+                sinks.add_dropped(&self.sink.name, LossCause::SinkRejected, 1);
+                Ok(())
+            }
+            OwnMessage::Failed => Err(SinkError::DeadLetter),
+        }
     }
 }
 

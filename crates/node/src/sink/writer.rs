@@ -8,11 +8,11 @@ use raft_store::storage::history::ClusterId;
 use raft_store::{Command, Machine};
 use tokio::sync::watch;
 use tokio::task::block_in_place;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::at_most_once::Buffer;
-use super::batch_limit::BatchLimit;
-use super::destination::Destination;
+use super::batch_limit::{BatchLimit, SizeHint};
+use super::destination::{Destination, Written};
 use super::error::SinkError;
 use super::item::{Checkpoint, Item};
 use crate::api::bridges::BridgeState;
@@ -38,7 +38,7 @@ pub(super) struct Writer<'a> {
     declared: Declared,
     /// Identifies the positions of this queue. A restore and a recovery change the cluster ID.
     stream: String,
-    /// The destination needs no message up to this position.
+    /// The destination needs no message up to this position. The checkpoint of a database has reached it.
     done: watch::Sender<u64>,
 }
 
@@ -69,7 +69,7 @@ impl<'a> Writer<'a> {
         declared: Declared,
         cluster: ClusterId,
     ) -> Self {
-        let stream = format!("{cluster}-{}", declared.token);
+        let stream = declared.stream(cluster);
         Self {
             broker,
             sink,
@@ -153,18 +153,23 @@ impl<'a> Writer<'a> {
     }
 
     async fn attempt(&self, attempts: &mut Attempts) -> Result<Infallible, SinkError> {
-        let (destination, checkpoint) = Destination::open(self.sink, &self.stream).await?;
+        let (destination, checkpoint) =
+            Destination::open(self.sink, &self.stream, self.confirmed()).await?;
         if let Some(checkpoint) = checkpoint {
             self.resume_at(checkpoint).await?;
+            self.report_rollback(&destination, checkpoint.position, self.confirmed())
+                .await?;
         }
         loop {
             let max = attempts.batch_limit.within(destination.batch_max());
             let page = block_in_place(|| self.read(max, attempts.repeat_until))?;
             let has_queued = !page.items.is_empty() || !page.expired.is_empty();
-            self.broker
-                .sinks
-                .add_dropped(&self.sink.name, LossCause::Expired, page.expired.len());
-            page.expired.last().inspect(|last| self.advance(**last));
+            if let Some(&last) = page.expired.last() {
+                destination.advance(self.sink, last).await?;
+                self.advance(last);
+                let (sinks, expired) = (&self.broker.sinks, page.expired.len());
+                sinks.add_dropped(&self.sink.name, LossCause::Expired, expired);
+            }
             self.write(&destination, &page.items, attempts, &mut 0)
                 .await?;
             if attempts
@@ -206,6 +211,37 @@ impl<'a> Writer<'a> {
         self.done.send_modify(|done| *done = position.max(*done));
     }
 
+    /// Returns the last position that the destination has confirmed, to this owner or to an earlier one.
+    fn confirmed(&self) -> u64 {
+        let stored = self.queue.stored();
+        let stored = stored.filter(|it| it.view.epoch == self.declared.epoch);
+        stored.map_or(0, |it| it.confirmed).max(*self.done.borrow())
+    }
+
+    /// Reports the messages that a database has lost, if its `checkpoint` is behind what it had `confirmed`.
+    /// Then advances the checkpoint, so that they are reported once.
+    async fn report_rollback(
+        &self,
+        destination: &Destination<'_>,
+        checkpoint: u64,
+        confirmed: u64,
+    ) -> Result<(), SinkError> {
+        if checkpoint >= confirmed {
+            return Ok(());
+        }
+        let (first, name) = (checkpoint.saturating_add(1), self.sink.name.as_str());
+        tracing::error!(
+            name,
+            stream = self.stream,
+            first_position = first,
+            last_position = confirmed,
+            "the checkpoint of a sink has gone back: the database has lost rows that it had confirmed"
+        );
+        self.broker.sinks.add_rollback(name, first..=confirmed);
+        self.advance(confirmed);
+        destination.advance(self.sink, confirmed).await
+    }
+
     fn succeed(&self, attempts: &mut Attempts) {
         (attempts.backoff, attempts.has_failed) = (Backoff::default(), false);
         self.broker
@@ -235,6 +271,7 @@ impl<'a> Writer<'a> {
         let found = found.filter(|(position, _)| *position == checkpoint.position);
         let stored = found.and_then(|(_, it)| queue.shard.message(it.body));
         let differs = stored
+            .filter(|_| checkpoint.digest != 0)
             .is_some_and(|it| Item::new(None, it.message.clone()).digest() != checkpoint.digest);
         if differs || checkpoint.position >= next.ok_or(QueueError::Changed)?.max(1) {
             tracing::warn!(
@@ -302,48 +339,65 @@ impl<'a> Writer<'a> {
         attempts: &mut Attempts,
         finished: &mut usize,
     ) -> Result<(), SinkError> {
-        let (sinks, name) = (&self.broker.sinks, self.sink.name.as_str());
         let mut parts = vec![items];
         while let Some(part) = parts.pop()
             && let Some(last) = part.last()
         {
             attempts.repeat_until = last.position.or(attempts.repeat_until);
-            let started = Instant::now();
-            match destination.write(self.sink, part).await {
+            let confirmed = *self.done.borrow();
+            let written = match destination.write(self.sink, part).await {
                 Ok(written) => {
-                    attempts
-                        .batch_limit
-                        .raise(part.len(), started.elapsed(), self.sink.timeout);
-                    sinks.add_written(name, written.try_into().unwrap_or(u64::MAX));
+                    attempts.batch_limit.record_success(part.len());
+                    self.broker.sinks.add_written(&self.sink.name, written.new);
+                    written
                 }
-                Err(error) if error.is_rejection() && part.len() > 1 => {
+                Err(error) if !error.is_rejection() => {
+                    let hint = error.size_hint();
+                    attempts.batch_limit.record_failure(part.len(), hint);
+                    return Err(error);
+                }
+                Err(error) if part.len() > 1 => {
+                    if error.size_hint() == SizeHint::Likely {
+                        let limit = &mut attempts.batch_limit;
+                        limit.record_failure(part.len(), SizeHint::Likely);
+                    }
                     let (first, second) = part.split_at(part.len() / 2);
                     parts.extend([second, first]);
                     continue;
                 }
-                Err(error) if error.is_rejection() => {
-                    let (topic, reason) = (last.message.topic.as_str(), error.to_string());
-                    if destination
-                        .reject(self.broker, self.sink, last, error)
-                        .await?
-                    {
-                        tracing::debug!(name, topic, reason, "sink has set a message aside");
-                        sinks.add_rejected(name, reason);
-                    }
-                }
-                Err(error) => {
-                    if error.is_too_slow() {
-                        attempts.batch_limit.halve(part.len());
-                    }
-                    return Err(error);
-                }
-            }
+                Err(error) => self.set_aside(destination, last, error).await?,
+            };
             *finished = finished.saturating_add(part.len());
             last.position.inspect(|position| self.advance(*position));
             attempts.repeat_until = None;
             self.succeed(attempts);
+            // Behind a pooler, the connection outlasts a failover of the database.
+            if let Some(checkpoint) = written.checkpoint {
+                self.report_rollback(destination, checkpoint, confirmed)
+                    .await?;
+            }
         }
         Ok(())
+    }
+
+    /// Moves a rejected message to the rejects table or the dead-letter topic.
+    async fn set_aside(
+        &self,
+        destination: &Destination<'_>,
+        item: &Item,
+        error: SinkError,
+    ) -> Result<Written, SinkError> {
+        let (name, reason) = (self.sink.name.as_str(), error.to_string());
+        let written = destination
+            .reject(self.broker, self.sink, item, error)
+            .await?;
+        if written.new > 0 {
+            // The log limits how often a line repeats.
+            let topic = item.message.topic.as_str();
+            tracing::warn!(name, topic, reason, "sink has set a message aside");
+            self.broker.sinks.add_rejected(name, reason);
+        }
+        Ok(written)
     }
 }
 

@@ -82,7 +82,10 @@ impl CaSource<'_> {
     }
 
     /// Loads the CA certificates. The result is never empty.
-    fn load(self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+    ///
+    /// # Errors
+    /// The file cannot be loaded, or there is no certificate.
+    pub(crate) fn load(self) -> Result<Vec<CertificateDer<'static>>, TrustError> {
         let setting = self.setting;
         let Some(path) = self.file else {
             // Errors are ignored: the certificates that did load are still usable.
@@ -220,6 +223,11 @@ pub(crate) fn is_not_tls(error: &(dyn Error + 'static)) -> bool {
     tls_error(error) == Some(&not_tls)
 }
 
+/// Returns whether `error` is a failure of TLS, such as a rejected certificate.
+pub(crate) fn is_tls_failure(error: &(dyn Error + 'static)) -> bool {
+    tls_error(error).is_some()
+}
+
 /// Returns the cryptography provider for all TLS in this crate.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
@@ -247,7 +255,10 @@ fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
     }
 }
 
-fn read_pem<T>(path: &Path, parse: fn(&[u8]) -> Result<T, PemError>) -> Result<T, TrustError> {
+pub(crate) fn read_pem<T>(
+    path: &Path,
+    parse: fn(&[u8]) -> Result<T, PemError>,
+) -> Result<T, TrustError> {
     let path = path.to_owned();
     match std::fs::read(&path) {
         Ok(content) => parse(&content).map_err(|source| TrustError::Pem { path, source }),

@@ -20,6 +20,7 @@ impl SessionRecord {
             session: Some(Box::default()),
             queue: None,
             widening: Widening::default(),
+            confirmed: 0,
             unsaved_from: u64::MAX,
             is_restored: false,
             is_changed: false,

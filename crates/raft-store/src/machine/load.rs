@@ -224,6 +224,7 @@ impl Machine {
                     owner,
                     restored,
                     widening,
+                    confirmed,
                     queue,
                 },
             ) => {
@@ -238,6 +239,7 @@ impl Machine {
                     queue: queue.map(Box::new),
                     unsaved_from: u64::MAX,
                     widening,
+                    confirmed,
                     is_restored: restored,
                     is_changed: false,
                 };

@@ -285,7 +285,7 @@ impl Machine {
         let Some(record) = record.filter(|record| may_purge && !record.is_unpaged()) else {
             return Response::Refused(Refusal::Malformed);
         };
-        let mut count = 0_u64;
+        let (mut count, mut last_purged) = (0_u64, None);
         if let (Some(session), Some(queue)) = (&mut record.session, &mut record.queue) {
             while count < self.budget.allowance()
                 && queue.first < before
@@ -293,9 +293,14 @@ impl Machine {
             {
                 self.bodies.release(delivery.body.id());
                 count = count.saturating_add(1);
+                last_purged = Some(queue.first.saturating_sub(1));
             }
             session.skip_backlog(count);
             record.queue.take_if(|queue| queue.len == 0);
+        }
+        // Only the owner of a sink names an epoch.
+        if let (Some(_), Some(position)) = (epoch, last_purged) {
+            self.record_confirmed(client_id, position);
         }
         self.budget.spend(count);
         self.process_outputs(client_id, &mut Vec::new(), effects);

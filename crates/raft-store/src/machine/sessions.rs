@@ -113,6 +113,7 @@ impl Machine {
             queue,
             unsaved_from: unsaved_from.filter(|_| session_present).unwrap_or(u64::MAX),
             widening: Widening::default(),
+            confirmed: 0,
             is_restored: false,
             is_changed: false,
         };

@@ -7,6 +7,7 @@ use session::SessionLimits;
 use super::{Machine, SessionRecord, SessionView};
 use crate::model::command::{DeclareSink, Effect, Refusal, Response};
 use crate::model::feature::Feature;
+use crate::model::state::StateKey;
 
 /// The client ID of a sink's queue is this prefix and its name.
 pub const SINK_PREFIX: &str = "$sink/";
@@ -24,6 +25,9 @@ pub struct SinkQueue {
     pub declared: SessionLimits,
     /// The limits that apply, including those of all queues and the disk share.
     pub effective: SessionLimits,
+    /// The last position that the owner has purged, because the destination had confirmed it. A
+    /// destination that is behind it has lost messages. Always 0 below cluster version 9.
+    pub confirmed: u64,
 }
 
 impl SessionRecord {
@@ -56,7 +60,20 @@ impl Machine {
             filters: session.subscriptions().map(|(it, _)| it.clone()).collect(),
             declared: session.meta().limits,
             effective: record.limits(client_id, self.paging.as_ref())?,
+            confirmed: record.confirmed,
         })
+    }
+
+    /// Records that the owner of a sink has purged the queue up to a position.
+    pub(super) fn record_confirmed(&mut self, client_id: &ClientId, position: u64) {
+        let is_enabled = self.has(Feature::SinkConfirmations);
+        if let Some(record) = self.sessions.get_mut(client_id)
+            && is_enabled
+            && record.is_sink_queue(client_id)
+        {
+            record.confirmed = position;
+            self.changes.insert(StateKey::Session(client_id.clone()));
+        }
     }
 
     pub(super) fn declare_sink(

@@ -34,6 +34,7 @@ impl SessionRecord {
             owner: self.owner.clone(),
             restored: self.is_restored,
             widening: self.widening,
+            confirmed: self.confirmed,
             queue: self.queue.as_deref().cloned(),
         }
     }

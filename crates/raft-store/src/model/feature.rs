@@ -54,6 +54,8 @@ pub enum Feature {
     /// Queued and retained messages count as their `Message::stored_bytes`, so that empty User Properties
     /// are not free.
     StoredBytes,
+    /// The queue of a sink records how far its destination has confirmed it.
+    SinkConfirmations,
 }
 
 impl Feature {
@@ -82,7 +84,7 @@ impl Feature {
             | Self::BridgeMarkHashes
             | Self::GroupQueues
             | Self::Sinks => 8,
-            Self::StoredBytes => 9,
+            Self::StoredBytes | Self::SinkConfirmations => 9,
         }
     }
 

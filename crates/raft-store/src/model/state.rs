@@ -172,6 +172,8 @@ pub enum StateRecord {
         queue: Option<PagedQueue>,
         /// What its last connection has added to its window.
         widening: Widening,
+        /// For a sink, the last position that left the queue because the destination had confirmed it.
+        confirmed: u64,
     },
     /// Unreleased QoS 2 packet IDs, ascending.
     Inbound(Vec<PacketId>),

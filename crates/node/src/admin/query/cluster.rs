@@ -262,6 +262,13 @@ impl Cluster {
         join_all(queries).await.into_iter().collect()
     }
 
+    /// Returns whether the report of a member meets a condition, or is missing.
+    pub(crate) async fn may_any_node(&self, condition: impl Fn(&Node) -> bool) -> bool {
+        let nodes = self.nodes().await;
+        let mut reports = nodes.values().map(NodeStatus::report);
+        reports.any(|report| report.is_none_or(&condition))
+    }
+
     /// Queries the status of one member.
     pub(crate) async fn status(&self, node: NodeId) -> NodeStatus {
         if let Ok(report) = self.node(node).await {

@@ -44,6 +44,7 @@ fn response_type(operation: &str) -> Option<Shape> {
         "getMe" => shape::<users::Caller>(),
         "getAlerts" => shape::<alerts::Alerts>(),
         "listSinks" => shape::<crate::api::sinks::Sinks>(),
+        "skipSinkMessage" => shape::<crate::api::sinks::Skipped>(),
         "listBridges" => shape::<bridges::Bridges>(),
         "getTop" => shape::<activity::Top>(),
         "listRefusals" => shape::<activity::Refusals>(),

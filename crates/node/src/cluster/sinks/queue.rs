@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use codec::{ClientId, TopicFilter};
 use raft_store::model::command::DeclareSink;
+use raft_store::storage::history::ClusterId;
 use raft_store::{Command, Epoch, Feature, Machine, Response, SINK_PREFIX, Shard, SinkQueue};
 
 use crate::cluster::broker::Broker;
@@ -20,6 +21,8 @@ use crate::config::SinkConfig;
 const TOKEN_PREFIX: &str = "$SYS/sink/";
 const NEVER_EXPIRES: u32 = u32::MAX;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most sessions of sinks that are examined in each shard.
+const SESSIONS_MAX: usize = 1_000;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Why the queue of a sink cannot be used now.
@@ -44,6 +47,13 @@ pub(crate) struct Declared {
     pub(crate) token: String,
 }
 
+impl Declared {
+    /// Returns the name of the stream of positions. A restore and a recovery change the cluster ID.
+    pub(crate) fn stream(&self, cluster: ClusterId) -> String {
+        format!("{cluster}-{}", self.token)
+    }
+}
+
 /// The session of a sink, which may not exist.
 pub(crate) struct Queue<'a> {
     broker: &'a Broker,
@@ -64,6 +74,45 @@ impl<'a> Queue<'a> {
 
     pub(crate) fn stored(&self) -> Option<SinkQueue> {
         self.shard.with_machine(|it| it.sink_queue(&self.client_id))
+    }
+
+    /// Returns the name and the queue of each sink that has a queue, and is not in this node's
+    /// configuration.
+    pub(crate) fn unconfigured(broker: &'a Broker) -> Vec<(String, Self)> {
+        let mut found = Vec::new();
+        for shard in broker.shards.iter() {
+            let mut after = ClientId::new(SINK_PREFIX).ok();
+            for _ in 0..SESSIONS_MAX {
+                let next = shard.with_machine(|it| it.sessions_after(after.as_ref(), 1).pop());
+                let Some(view) = next else { break };
+                let Some(name) = view.client_id.as_str().strip_prefix(SINK_PREFIX) else {
+                    break;
+                };
+                if broker.config.sinks.iter().all(|sink| sink.name != name)
+                    && let Some(queue) = Self::of(broker, name)
+                    && queue.stored().is_some()
+                {
+                    found.push((name.to_owned(), queue));
+                }
+                after = Some(view.client_id);
+            }
+        }
+        found
+    }
+
+    /// Returns whether the queue is absent or retired, or will expire.
+    pub(crate) fn is_missing(&self) -> bool {
+        self.stored()
+            .is_none_or(|stored| !is_active(&stored) || !never_expires(&stored))
+    }
+
+    /// Returns the current declaration, if the queue exists.
+    pub(crate) fn declared(&self) -> Option<Declared> {
+        let stored = self.stored()?;
+        Some(Declared {
+            epoch: stored.view.epoch,
+            token: token(&stored)?.to_owned(),
+        })
     }
 
     /// Returns whether the queue still has this declaration.
@@ -100,12 +149,7 @@ impl<'a> Queue<'a> {
         if stored.is_none_or(|it| !is_current(&it, &wanted)) {
             self.propose(wanted).await?;
         }
-        let stored = self.stored().ok_or(QueueError::Changed)?;
-        let token = token(&stored).ok_or(QueueError::Changed)?.to_owned();
-        Ok(Declared {
-            epoch: stored.view.epoch,
-            token,
-        })
+        self.declared().ok_or(QueueError::Changed)
     }
 
     /// Gives the queue a new token, and keeps its messages.
@@ -121,27 +165,37 @@ impl<'a> Queue<'a> {
             .await
     }
 
-    /// Gives `mqtt.session_expiry_max` to the queue if it has no expiry. Returns whether it had none.
+    /// Ends the subscriptions of a queue whose sink was removed, and gives it `mqtt.session_expiry_max`. It
+    /// keeps its messages and its token, in case the sink returns.
     ///
     /// # Errors
     /// As for [`Self::declare`].
-    pub(crate) async fn expire(&self) -> Result<bool, QueueError> {
-        let expiry_s = self.broker.config.mqtt.session_expiry_max_s.max(1);
-        let Some(stored) = self
-            .stored()
-            .filter(|it| never_expires(it) && expiry_s != NEVER_EXPIRES)
-        else {
-            return Ok(false);
-        };
-        let declaration = DeclareSink {
+    pub(crate) async fn retire(&self, stored: &SinkQueue) -> Result<(), QueueError> {
+        let mut declaration = self.repetition(stored);
+        declaration.filters.retain(is_mark);
+        declaration.session_expiry_interval_s = self.broker.config.mqtt.session_expiry_max_s.max(1);
+        self.propose(declaration).await
+    }
+
+    /// Repeats the declaration of an active queue, so that its owner starts again without a delay.
+    ///
+    /// # Errors
+    /// As for [`Self::declare`].
+    pub(crate) async fn restart_owner(&self) -> Result<(), QueueError> {
+        let stored = self.stored().filter(is_active);
+        self.propose(self.repetition(&stored.ok_or(QueueError::Changed)?))
+            .await
+    }
+
+    fn repetition(&self, stored: &SinkQueue) -> DeclareSink {
+        DeclareSink {
             client_id: self.client_id.clone(),
             expected: Some(stored.view.epoch),
-            filters: stored.filters,
+            filters: stored.filters.clone(),
             messages_max: stored.declared.queue_messages_max,
             bytes_max: stored.declared.queue_bytes_max,
-            session_expiry_interval_s: expiry_s,
-        };
-        self.propose(declaration).await.map(|()| true)
+            session_expiry_interval_s: NEVER_EXPIRES,
+        }
     }
 
     fn declaration(
@@ -173,9 +227,19 @@ impl<'a> Queue<'a> {
 }
 
 fn token(queue: &SinkQueue) -> Option<&str> {
-    let is_token = |it: &&str| it.len() == 16 && it.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let mut filters = queue.filters.iter();
-    filters.find_map(|it| it.as_str().strip_prefix(TOKEN_PREFIX).filter(is_token))
+    let mark = queue.filters.iter().find(|filter| is_mark(filter))?;
+    mark.as_str().strip_prefix(TOKEN_PREFIX)
+}
+
+/// Returns whether a filter stores the token.
+fn is_mark(filter: &TopicFilter) -> bool {
+    let token = filter.as_str().strip_prefix(TOKEN_PREFIX);
+    token.is_some_and(|it| it.len() == 16 && it.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// Returns whether a queue takes messages.
+pub(crate) fn is_active(queue: &SinkQueue) -> bool {
+    !queue.filters.iter().all(is_mark)
 }
 
 fn never_expires(queue: &SinkQueue) -> bool {
@@ -214,7 +278,7 @@ pub(crate) async fn create(broker: &Broker, sink: &SinkConfig) {
     let Some(queue) = Queue::of(broker, &sink.name) else {
         return;
     };
-    while queue.stored().is_none() {
+    while queue.is_missing() {
         match queue.declare(sink).await {
             Err(QueueError::VersionTooLow)
                 if !Feature::Sinks.is_in(upgrade::due_version(broker)) =>

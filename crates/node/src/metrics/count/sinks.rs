@@ -3,10 +3,17 @@
 use metrics::{counter, gauge};
 
 use crate::api::sinks::Sink;
+use crate::metrics::causes::LossCause;
 use crate::metrics::names::{
     SINK_BACKLOG_MESSAGES, SINK_MESSAGES_TOTAL, SINK_OLDEST_AGE_SECONDS, SINK_QUEUE_USAGE_RATIO,
-    SINK_REJECTED_TOTAL, SINK_UP,
+    SINK_REJECTED_TOTAL, SINK_UP, SINKS_REMOVED,
 };
+
+/// Reports the counters that alerts depend on as 0. Prometheus sees no increase in a new series.
+pub(crate) fn register(sink: &str) {
+    counter!(SINK_REJECTED_TOTAL, "sink" => sink.to_owned()).increment(0);
+    super::dropped_many(LossCause::SinkRollback, 0);
+}
 
 /// Records whether a sink works on this node.
 pub(crate) fn is_up(sink: &str, is_up: bool) {
@@ -20,6 +27,11 @@ pub(crate) fn backlog(sink: &Sink) {
     gauge!(SINK_BACKLOG_MESSAGES, "sink" => name()).set(real(sink.backlog));
     gauge!(SINK_OLDEST_AGE_SECONDS, "sink" => name()).set(real(sink.oldest_age_s.unwrap_or(0)));
     gauge!(SINK_QUEUE_USAGE_RATIO, "sink" => name()).set(real(sink.queue_percent) / 100.0);
+}
+
+/// Records the number of queues that remain although no node has their sinks.
+pub(crate) fn removed(queues: usize) {
+    gauge!(SINKS_REMOVED).set(f64::from(u32::try_from(queues).unwrap_or(u32::MAX)));
 }
 
 /// Counts messages that the destination has accepted.

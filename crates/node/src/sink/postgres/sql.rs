@@ -1,16 +1,23 @@
-//! The statements of a sink. Only the table names are part of their text, and the configuration has
-//! limited those to letters, digits and underscores.
+//! The statements of a sink. Only the stream and the table names are part of their text. The stream has
+//! only hexadecimal digits and hyphens, and the configuration has limited the table names to letters,
+//! digits and underscores.
 
 use crate::config::PostgresSink;
 
-/// A message leaves the queue after the commit, so that must be on disk.
-pub(super) const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', false) \
-    WHERE current_setting('synchronous_commit') = 'off'";
+/// Makes the current transaction wait for the disk, because a message leaves the queue after the commit.
+/// A setting of the session would not do: a pooler can run each transaction in another session.
+const COMMIT_DURABLY: &str = "set_config('synchronous_commit', \
+    coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
-/// Ends the unfinished statements of earlier connections for this stream, which may hold its checkpoint.
+/// Ends the unfinished statements that start with the mark `$1`, because they may hold the checkpoint. Only
+/// a statement identifies its sender: a pooler shares the user and the `application_name` among programs.
 pub(super) const END_FORMER_OWNERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-    WHERE application_name = current_setting('application_name') AND usename = current_user \
-    AND pid <> pg_backend_pid() AND state <> 'idle'";
+    WHERE left(query, length($1)) = $1 AND usename = current_user AND state <> 'idle'";
+
+/// Returns the comment that starts each statement that locks the checkpoint of a stream.
+pub(super) fn mark(stream: &str) -> String {
+    format!("/* holdfast {stream} */")
+}
 
 /// The quoted names of the three tables of a sink.
 pub(super) struct Tables {
@@ -18,16 +25,19 @@ pub(super) struct Tables {
     rejects: String,
     checkpoints: String,
     is_json: bool,
+    /// See [`mark`].
+    mark: String,
 }
 
 impl Tables {
-    pub(super) fn new(keys: &PostgresSink) -> Self {
+    pub(super) fn new(keys: &PostgresSink, stream: &str) -> Self {
         let name = |suffix: &str| format!("\"{}{suffix}\"", keys.table.replace('.', "\".\""));
         Self {
             messages: name(""),
             rejects: name("_rejects"),
             checkpoints: name("_checkpoints"),
             is_json: keys.is_json,
+            mark: mark(stream),
         }
     }
 
@@ -52,12 +62,22 @@ impl Tables {
         ]
     }
 
-    /// Returns the checkpoint of the stream `$1`, after creating it if necessary.
+    /// Returns the checkpoint of the stream `$1`, after creating it at the position `$2` if necessary.
     pub(super) fn open_checkpoint(&self) -> String {
+        let (mark, checkpoints) = (&self.mark, &self.checkpoints);
         format!(
-            "INSERT INTO {} AS known (stream, position, digest) VALUES ($1, 0, 0) \
-             ON CONFLICT (stream) DO UPDATE SET position = known.position RETURNING position, digest",
-            self.checkpoints
+            "{mark} INSERT INTO {checkpoints} AS known (stream, position, digest) VALUES ($1, $2, 0) \
+             ON CONFLICT (stream) DO UPDATE SET position = known.position \
+             RETURNING position, digest, {COMMIT_DURABLY}"
+        )
+    }
+
+    /// Advances the checkpoint of the stream `$1` to the position `$2`, which has no row.
+    pub(super) fn advance_checkpoint(&self) -> String {
+        let (mark, checkpoints) = (&self.mark, &self.checkpoints);
+        format!(
+            "{mark} UPDATE {checkpoints} SET position = $2, digest = 0 \
+             WHERE stream = $1 AND position < $2 RETURNING {COMMIT_DURABLY}"
         )
     }
 
@@ -78,9 +98,9 @@ impl Tables {
     /// covers them, and advances it to `$2` and `$3`. Its result is the earlier position, or no row if the
     /// checkpoint is missing. `FOR UPDATE` reads the latest position after waiting for another owner.
     fn insert(&self, table: &str, columns: &str, values: &str) -> String {
-        let checkpoints = &self.checkpoints;
+        let (mark, checkpoints) = (&self.mark, &self.checkpoints);
         format!(
-            "WITH earlier AS (
+            "{mark} WITH earlier AS (
                SELECT position AS upto FROM {checkpoints} WHERE stream = $1 FOR UPDATE
              ), advanced AS (
                UPDATE {checkpoints} SET position = $2, digest = $3 FROM earlier
@@ -96,7 +116,7 @@ impl Tables {
                WHERE coalesce(position, 9223372036854775807) > (SELECT upto FROM earlier)
                ORDER BY n
              )
-             SELECT upto FROM earlier"
+             SELECT upto, {COMMIT_DURABLY} FROM earlier"
         )
     }
 }

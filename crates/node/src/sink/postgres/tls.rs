@@ -1,6 +1,11 @@
-//! TLS to PostgreSQL. As with libpq, the server is verified only on request, because a default
+//! TLS to PostgreSQL, by the rules of libpq. The server is verified only on request, because a default
 //! installation has a self-signed certificate.
+//!
+//! With a CA file, the certificates that PostgreSQL's manual creates are valid too, although the Web PKI
+//! rejects them: a self-signed CA as the server's certificate, X.509 version 1, and a host that is named
+//! only in the Common Name.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,52 +13,187 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 
+use crate::base::pem;
+use crate::base::postgres_url::{SslMode, TlsOptions};
 use crate::transport::trust::{self, CaSource, TrustError};
 
-/// Returns a connector that verifies the server if there is a `ca`, or the URL `verifies`.
-pub(super) fn connector(
-    ca: Option<&Path>,
-    verifies: bool,
-) -> Result<MakeRustlsConnect, TrustError> {
-    if verifies || ca.is_some() {
-        let config = trust::client_config(
-            CaSource {
-                setting: "the sink's ca",
-                file: ca,
-            },
-            None,
-        )?;
-        return Ok(MakeRustlsConnect::new(Arc::unwrap_or_clone(config)));
+/// Applies the sink's `ca`, which replaces `sslrootcert`. It requires TLS, and also the host name unless
+/// the URL has `sslmode=verify-ca`.
+pub(super) fn apply_ca(options: &mut TlsOptions, ca: &Path) {
+    options.root_file = Some(ca.to_owned());
+    if options.mode != SslMode::VerifyCa {
+        options.mode = SslMode::VerifyFull;
     }
-    let provider = Arc::new(ring::default_provider());
-    let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
-    let config =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let config = config
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
-    Ok(MakeRustlsConnect::new(config.with_no_client_auth()))
 }
 
-/// Checks only that the server has the key of its certificate, on which channel binding depends.
-#[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+/// Reads the files of `options`, and returns a connector.
+pub(super) fn connector(options: &TlsOptions) -> Result<MakeRustlsConnect, TrustError> {
+    let provider = Arc::new(ring::default_provider());
+    let mut versions = Vec::new();
+    versions.extend(options.allows_tls_1_3.then_some(&TLS13));
+    versions.extend(options.allows_tls_1_2.then_some(&TLS12));
+    let verifier = Verifier {
+        trust: Trust::of(options)?,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(&versions)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match &options.identity {
+        Some((certificate, key)) => {
+            let chain = trust::read_pem(certificate, pem::certificates)?;
+            let key = trust::read_pem(key, pem::private_key)?;
+            // Unlike `with_client_auth_cert`, this accepts X.509 version 1.
+            let identity = CertifiedKey::new(chain, provider.key_provider.load_private_key(key)?);
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.enable_sni = options.sends_server_name;
+    // A server requires it for `sslnegotiation=direct`.
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    Ok(MakeRustlsConnect::new(config))
+}
 
-impl ServerCertVerifier for AnyCertificate {
+/// Which certificates of a server are accepted.
+#[derive(Debug)]
+enum Trust {
+    /// The server must only have the key of its certificate, on which channel binding depends.
+    Any,
+    /// The host name is always checked, because a public CA issues certificates to everyone.
+    System(RootCertStore),
+    File {
+        roots: RootCertStore,
+        certificates: Vec<CertificateDer<'static>>,
+        checks_name: bool,
+    },
+}
+
+impl Trust {
+    fn of(options: &TlsOptions) -> Result<Self, TrustError> {
+        let file = options.root_file.as_deref();
+        if options.mode == SslMode::Disable || (file.is_none() && options.mode < SslMode::VerifyCa)
+        {
+            return Ok(Self::Any);
+        }
+        let setting = "the sink's ca or sslrootcert";
+        let certificates = CaSource { setting, file }.load()?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
+        if file.is_none() {
+            return Ok(Self::System(roots));
+        }
+        Ok(Self::File {
+            roots,
+            certificates,
+            checks_name: options.mode == SslMode::VerifyFull,
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Verifier {
+    trust: Trust,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    fn verify_chain(
+        &self,
+        (certificate, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        roots: &RootCertStore,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let (parsed, algorithms) = (
+            ParsedCertificate::try_from(certificate)?,
+            self.algorithms.all,
+        );
+        verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)
+    }
+
+    /// Checks a certificate that the Web PKI has rejected with `error`. It is valid if the CA file has the
+    /// certificate itself, or else if it has version 1 and a CA of that file has signed it.
+    fn verify_directly(
+        &self,
+        certificate: &CertificateDer<'_>,
+        trusted: &[CertificateDer<'static>],
+        now: UnixTime,
+        error: Error,
+    ) -> Result<(), Error> {
+        let parsed = parse(certificate)?;
+        let is_issuer = |issuer: X509Certificate<'_>| {
+            let (key, signature) = (
+                &issuer.public_key().subject_public_key,
+                &parsed.signature_value,
+            );
+            let signed = parsed.tbs_certificate.as_ref();
+            let mut algorithms = self.algorithms.all.iter();
+            issuer.subject().as_raw() == parsed.issuer().as_raw()
+                && algorithms.any(|it| {
+                    it.verify_signature(&key.data, signed, &signature.data)
+                        .is_ok()
+                })
+        };
+        let is_version_1 = parsed.version().0 == 0;
+        let is_trusted = trusted.iter().any(|candidate| {
+            candidate.as_ref() == certificate.as_ref()
+                || (is_version_1 && parse(candidate).is_ok_and(is_issuer))
+        });
+        if !is_trusted {
+            return Err(error);
+        }
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        if now < parsed.validity().not_before.timestamp() {
+            return Err(CertificateError::NotValidYet.into());
+        }
+        if now > parsed.validity().not_after.timestamp() {
+            return Err(CertificateError::Expired.into());
+        }
+        Ok(())
+    }
+}
+
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        match &self.trust {
+            Trust::Any => {}
+            Trust::System(roots) => {
+                self.verify_chain((certificate, intermediates), roots, now)?;
+                verify_server_name(&ParsedCertificate::try_from(certificate)?, host)?;
+            }
+            Trust::File {
+                roots,
+                certificates,
+                checks_name,
+            } => {
+                if let Err(error) = self.verify_chain((certificate, intermediates), roots, now) {
+                    self.verify_directly(certificate, certificates, now, error)?;
+                }
+                if *checks_name && !names_host(&parse(certificate)?, &host.to_str()) {
+                    return Err(CertificateError::NotValidForName.into());
+                }
+            }
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -63,7 +203,7 @@ impl ServerCertVerifier for AnyCertificate {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.0)
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -73,13 +213,70 @@ impl ServerCertVerifier for AnyCertificate {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         // The key alone suffices, so a certificate of X.509 version 1 works too.
-        let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-            .map_err(|_parse| Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        let parsed = parse(certificate)?;
         let key = parsed.public_key().raw.into();
-        crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &self.0)
+        crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
+    match x509_parser::parse_x509_certificate(certificate) {
+        Ok((_, parsed)) => Ok(parsed),
+        Err(_syntax) => Err(CertificateError::BadEncoding.into()),
+    }
+}
+
+/// Returns whether a certificate is for a host. Its Common Name counts only if it has no alternative name
+/// of the host's kind.
+fn names_host(certificate: &X509Certificate<'_>, host: &str) -> bool {
+    let Ok(extension) = certificate.subject_alternative_name() else {
+        return false;
+    };
+    let address = host.parse::<IpAddr>().ok().map(|address| match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    });
+    let mut has_name_of_kind = false;
+    for name in extension.iter().flat_map(|it| &it.value.general_names) {
+        if let GeneralName::DNSName(pattern) = name {
+            if matches_host(pattern, host) {
+                return true;
+            }
+            has_name_of_kind |= address.is_none();
+        }
+        if let GeneralName::IPAddress(bytes) = name {
+            if address.as_deref() == Some(*bytes) {
+                return true;
+            }
+            has_name_of_kind |= address.is_some();
+        }
+    }
+    let common_name = certificate.subject().iter_common_name().next();
+    let common_name = common_name.and_then(|it| it.as_str().ok());
+    !has_name_of_kind && common_name.is_some_and(|pattern| matches_host(pattern, host))
+}
+
+/// Compares a host with a name, in which a leading `*` stands for one label.
+fn matches_host(pattern: &str, host: &str) -> bool {
+    match (pattern.strip_prefix("*."), host.split_once('.')) {
+        (Some(domain), Some((_, parent))) => domain.eq_ignore_ascii_case(parent),
+        (_, _) => pattern.eq_ignore_ascii_case(host),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_stands_for_exactly_one_label() {
+        assert!(matches_host("*.db.test", "A.DB.test") && matches_host("db", "DB"));
+        for host in ["db.test", "a.b.db.test", "test"] {
+            assert!(!matches_host("*.db.test", host), "{host}");
+        }
     }
 }

@@ -102,3 +102,25 @@ fn a_sink_needs_its_version_and_takes_over_no_session_of_a_client() {
         Response::Refused(Refusal::NotOwner)
     );
 }
+
+#[test]
+fn only_a_purge_by_the_owner_counts_as_confirmed() {
+    let version = Feature::SinkConfirmations.version();
+    for (version, is_owner, expected) in [
+        (version, true, 2),
+        (version, false, 0),
+        (version - 1, true, 0),
+    ] {
+        let mut tested = cluster(version);
+        declare(&mut tested, None, "a", u32::MAX);
+        for _ in 0..3 {
+            tested.publish(message("a", "m", Qos::AtLeastOnce), None);
+        }
+        let declared = epoch(&tested);
+        purge(&mut tested, declared.filter(|_| is_owner));
+        declare(&mut tested, declared, "b", u32::MAX);
+        tested.restart();
+        let queue = tested.machine.sink_queue(&client(SINK)).unwrap();
+        assert_eq!(queue.confirmed, expected, "{version} {is_owner}");
+    }
+}

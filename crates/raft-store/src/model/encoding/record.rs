@@ -114,7 +114,9 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             restored,
             queue,
             widening,
+            confirmed,
         } => proto::SessionRecord {
+            confirmed: *confirmed,
             own_window: widening.own_window.into(),
             lookahead: lookahead_to_proto(widening.lookahead),
             queue: queue.as_ref().map(queue_to_proto),
@@ -367,6 +369,7 @@ fn retained_from_proto(retained: proto::RetainedRecord) -> Result<StateRecord, E
 
 fn session_from_proto(session: proto::SessionRecord) -> Result<StateRecord, EncodingError> {
     Ok(StateRecord::Session {
+        confirmed: session.confirmed,
         widening: Widening {
             own_window: narrow("SessionRecord.own_window", session.own_window)?,
             lookahead: lookahead_from_proto(session.lookahead)?,

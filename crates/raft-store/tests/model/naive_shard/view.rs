@@ -153,6 +153,7 @@ fn client_records(client_id: &ClientId, client: &Client) -> Substance {
         owner: client.owner.clone(),
         restored: false,
         widening: Default::default(),
+        confirmed: 0,
     };
     let mut records = Substance::new();
     records.insert(StateKey::Session(client_id.clone()), (record, None));

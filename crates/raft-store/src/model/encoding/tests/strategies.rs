@@ -774,6 +774,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         .prop_map(
             |(epoch, holder, formers, hosted, owner, queue, (own_window, lookahead))| {
                 StateRecord::Session {
+                    confirmed: epoch.0 / 2,
                     widening: crate::model::state::Widening {
                         own_window,
                         lookahead,
