@@ -13,8 +13,8 @@ use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until, wir
 
 use crate::harness::bulk::{Bulk, message, subscribe, subscribe_at};
 use crate::harness::exchange::Sent;
-use crate::harness::operator::{command, gauge};
-use crate::harness::scene::{options, payloads, publisher};
+use crate::harness::operator::command;
+use crate::harness::scene::{all_of, options, payloads, publisher};
 use crate::mqtt::retained_order::{both_kinds, retain_all};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -200,8 +200,8 @@ async fn many_filters_share_the_commits_of_a_persistent_session() {
 }
 
 #[tokio::test]
-async fn filters_that_wait_for_their_retained_messages_are_charged_and_limited() {
-    let name = "filters_that_wait_for_their_retained_messages_are_charged_and_limited";
+async fn filters_that_wait_for_their_retained_messages_are_limited() {
+    let name = "filters_that_wait_for_their_retained_messages_are_limited";
     let cluster = node(name, "[mqtt]\nsubscriptions_max = 100").await;
     retain(&cluster, &["state".into()]).await;
     let mut hub = with_backlog(&cluster, ConnectOptions::transient("hub", V5), 10).await;
@@ -226,10 +226,6 @@ async fn filters_that_wait_for_their_retained_messages_are_charged_and_limited()
     assert_eq!(rejections("nothing", 20).await, 0);
     // 98 filters are waiting.
     assert_eq!(rejections("state", 10).await, 98 + 10_100 - (100 + 10_000));
-    wait_until("the filters are charged", IN_TIME, async || {
-        gauge(cluster.admin(1), "holdfast_buffers_bytes").await > 5_000_000.0
-    })
-    .await;
     let refusals = command(&cluster, 1, "refusals").await.out;
     assert!(refusals.contains("retained_reads"), "{refusals}");
     wait_until("the first rejection is logged", IN_TIME, async || {
@@ -254,4 +250,24 @@ async fn a_session_whose_acknowledgements_are_not_read_raises_an_alert() {
         alerts.contains("Client hub on node 1 has a backlog")
     })
     .await;
+}
+
+#[tokio::test]
+async fn hubs_that_subscribe_together_are_not_closed_for_their_waiting_filters() {
+    let name = "hubs_that_subscribe_together_are_not_closed_for_their_waiting_filters";
+    let cluster = node(name, "buffers_max_bytes = \"16MiB\"").await;
+    let devices = payloads("device", 0..4_000);
+    retain(&cluster, &devices).await;
+    let (packets, mut hubs) = (subscribe_to_each(&devices), Vec::new());
+    for number in 0..10 {
+        let options = ConnectOptions::transient(format!("hub-{number}"), V5);
+        let (mut hub, mut received) = (
+            connect(&cluster, &options.receive_maximum(100)).await,
+            Vec::new(),
+        );
+        hub.write(&packets).await;
+        responses(&mut hub, devices.len(), &mut received).await;
+        hubs.push(async move { take_all(&mut hub, received, 4_000).await.len() });
+    }
+    assert_eq!(all_of(hubs).await, [devices.len(); 10]);
 }

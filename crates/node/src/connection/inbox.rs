@@ -210,11 +210,6 @@ impl Connection {
         if mem::replace(&mut self.inbox.reported, behind) != behind {
             self.mailbox.settle(behind);
         }
-        // The filters of a pending SUBSCRIBE have their own bound. Charging them would let a mass
-        // reconnect exhaust the budget.
-        let reads = self.retained.bytes();
-        let waiting_reads = reads.saturating_sub(self.subscriptions.bytes());
-        self.wire.state_bytes = waiting_reads.saturating_add(self.aliases.inbound.charged_bytes());
         let buffered = self.wire.count().saturating_add(self.sender.unsent_bytes());
         self.mailbox.set_buffered(buffered);
         let (traffic, owed) = (&self.mailbox.traffic, self.sender.unacknowledged());

@@ -144,6 +144,7 @@ impl Connection {
         }
         if let Some(topic) = &publish.topic {
             self.aliases.inbound.define(alias, topic);
+            self.wire.alias_bytes = self.aliases.inbound.charged_bytes();
             return Ok(topic.clone());
         }
         self.aliases.inbound.topic(alias).cloned().ok_or_else(|| {

@@ -38,7 +38,7 @@ mod pages;
 mod reads;
 mod stores;
 
-pub(super) use filters::{FilterRead, filter_bytes};
+pub(super) use filters::FilterRead;
 pub(super) use reads::{Barrier, ReadWait, RetainedReads};
 use reads::{EndedRead, ReadPositions};
 

@@ -22,7 +22,7 @@ use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::reason_string;
 use crate::connection::refusal::{NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS};
-use crate::connection::retained::{FilterRead, filter_bytes};
+use crate::connection::retained::FilterRead;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
 use crate::metrics::causes::{LossCause, Row};
@@ -32,8 +32,8 @@ mod created;
 mod pending;
 mod unsubscribe;
 
-use pending::Pending;
 pub(super) use pending::PendingSubscriptions;
+use pending::{Pending, filter_bytes};
 
 /// How many more filters than `mqtt.subscriptions_max` may wait for their retained messages. A read
 /// outlasts its subscription, and each SUBSCRIBE adds another.
@@ -281,7 +281,8 @@ impl Connection {
             SessionStore::Hosted(_) => self.broker.has_subscription(&self.client.client_id, filter),
             SessionStore::Transient(session) => session.subscription(filter).is_some(),
         };
-        if exists || self.client.origin.is_bridge {
+        // Each repetition would add a read that waits for the client.
+        if (exists && !self.retained.is_requested(filter)) || self.client.origin.is_bridge {
             return true;
         }
         let Some(repeatable) = quota.repeatable.checked_sub(1) else {

@@ -81,8 +81,8 @@ pub(super) struct Wire {
     pub(super) last_packet: Instant,
     /// When bytes last arrived, even if they did not complete a packet.
     pub(super) last_bytes: Instant,
-    /// The bytes of Topic Aliases and of waiting retained reads, which are charged with the buffers.
-    pub(super) state_bytes: usize,
+    /// The bytes of the client's Topic Aliases that are charged with the buffers.
+    pub(super) alias_bytes: usize,
     /// The buffers' share of the node's buffer budget.
     pub(super) share: Share,
 }
@@ -101,7 +101,7 @@ impl Wire {
             is_unwritable: false,
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
-            state_bytes: 0,
+            alias_bytes: 0,
             share: Share::new(budget),
         }
     }
@@ -109,7 +109,7 @@ impl Wire {
     /// Charges the buffers to the budget, and returns their total size. That includes shared
     /// payloads, which are charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let received = self.input.len().saturating_add(self.state_bytes);
+        let received = self.input.len().saturating_add(self.alias_bytes);
         self.share
             .set(received.saturating_add(self.output.own_bytes()));
         received.saturating_add(self.output.len())

@@ -10,14 +10,6 @@ use codec::{Qos, RetainHandling, SubscriptionIdentifier, TopicFilter, TopicName}
 use raft_store::RetainedRest;
 use session::Subscription;
 
-/// The memory that a connection needs for a filter in progress, in addition to its text.
-const FILTER_OVERHEAD_BYTES: usize = 512;
-
-/// Returns what a filter costs while its request or its read is in progress.
-pub(crate) fn filter_bytes(filter: &TopicFilter) -> usize {
-    filter.as_str().len().saturating_add(FILTER_OVERHEAD_BYTES)
-}
-
 /// A filter whose retained messages are to be read.
 #[derive(Clone, Debug)]
 pub(crate) struct FilterRead {
@@ -92,8 +84,6 @@ pub(super) struct WaitingFilters {
     by_filter: BTreeMap<TopicFilter, LaterPackets>,
     /// The number of reads that this connection has requested.
     requested: usize,
-    /// The sum of [`filter_bytes`] over all reads.
-    bytes: usize,
     /// The tag of the last UNSUBSCRIBE that named a waiting filter.
     last_unsubscribe: u64,
 }
@@ -102,6 +92,8 @@ pub(super) struct WaitingFilters {
 struct LaterPackets {
     /// The number of unfinished reads of the filter.
     reads: usize,
+    /// Whether one of them is that of an earlier connection.
+    is_resumed: bool,
     /// The tag of the last SUBSCRIBE that reads the filter from the start.
     subscribe: u64,
     /// The tag of the last UNSUBSCRIBE of the filter.
@@ -114,15 +106,18 @@ impl WaitingFilters {
         self.requested
     }
 
-    /// Returns the memory of the waiting filters.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    /// Returns whether a filter has an unfinished read that this connection has requested.
+    pub(super) fn is_requested(&self, filter: &TopicFilter) -> bool {
+        self.by_filter
+            .get(filter)
+            .is_some_and(|later| later.reads > usize::from(later.is_resumed))
     }
 
     pub(super) fn add(&mut self, read: &FilterRead) {
-        self.by_filter.entry(read.filter.clone()).or_default().reads += 1;
+        let later = self.by_filter.entry(read.filter.clone()).or_default();
+        later.reads += 1;
+        later.is_resumed |= read.is_resumed;
         self.requested += usize::from(!read.is_resumed);
-        self.bytes += filter_bytes(&read.filter);
     }
 
     pub(super) fn remove(&mut self, read: &FilterRead) {
@@ -130,11 +125,11 @@ impl WaitingFilters {
             return;
         };
         later.reads -= 1;
+        later.is_resumed &= !read.is_resumed;
         if later.reads == 0 {
             self.by_filter.remove(&read.filter);
         }
         self.requested -= usize::from(!read.is_resumed);
-        self.bytes -= filter_bytes(&read.filter);
     }
 
     /// Records that the SUBSCRIBE with this tag reads a filter from the start.
@@ -242,18 +237,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn filters_are_charged_until_their_last_read_has_finished() {
+    fn filters_are_counted_until_their_last_read_has_finished() {
         let mut waiting = WaitingFilters::default();
         let reads = [requested("a/+"), requested("a/+"), resumed("b", &[])];
         reads.iter().for_each(|read| waiting.add(read));
         assert_eq!(waiting.requested(), 2);
-        assert_eq!(waiting.bytes(), 3 * FILTER_OVERHEAD_BYTES + 7);
+        assert!(waiting.is_requested(&filter("a/+")) && !waiting.is_requested(&filter("b")));
         waiting.remove(&reads[0]);
         assert!(waiting.matches("a/x") && !waiting.matches("c"));
         waiting.remove(&reads[1]);
         waiting.remove(&reads[2]);
         assert!(!waiting.matches("a/x"));
-        assert_eq!((waiting.requested(), waiting.bytes()), (0, 0));
+        assert_eq!(waiting.requested(), 0);
     }
 
     #[test]

@@ -144,9 +144,9 @@ impl RetainedReads {
         self.filters.requested()
     }
 
-    /// Returns the memory of the filters that have yet to be read.
-    pub(crate) fn bytes(&self) -> usize {
-        self.filters.bytes()
+    /// Returns whether this connection has requested a filter, and has yet to read it.
+    pub(crate) fn is_requested(&self, filter: &TopicFilter) -> bool {
+        self.filters.is_requested(filter)
     }
 
     /// Returns whether the reads may have yet to deliver a topic. A page in flight may have any.

@@ -10,6 +10,13 @@ use crate::connection::rate_limit::SubscribeSlot;
 /// The number of requests in progress, and the size of their filters, at which the next one waits.
 const PENDING_MAX: usize = 64;
 const PENDING_BYTES_MAX: usize = 1024 * 1024;
+/// The memory that a filter in progress takes in addition to its text.
+const FILTER_OVERHEAD_BYTES: usize = 512;
+
+/// Returns what a filter costs while its request is in progress.
+pub(super) fn filter_bytes(filter: &TopicFilter) -> usize {
+    filter.as_str().len().saturating_add(FILTER_OVERHEAD_BYTES)
+}
 
 /// Requests waiting for a SUBACK or UNSUBACK, by tag.
 #[derive(Debug, Default)]
@@ -69,7 +76,7 @@ impl PendingSubscriptions {
     }
 
     /// Returns the memory of the filters in progress.
-    pub(crate) fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         let bytes = self.pending.values().map(|pending| match pending {
             Pending::Subscribe { bytes, .. } | Pending::Unsubscribe { bytes, .. } => *bytes,
             Pending::Earlier | Pending::Replacement { .. } => 0,

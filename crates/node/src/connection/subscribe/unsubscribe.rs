@@ -7,10 +7,10 @@ use raft_store::Command;
 use session::group::suspended;
 use session::{Input, sender};
 
-use super::pending::Pending;
+use super::pending::{Pending, filter_bytes};
 use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::retained::{ReadWait, filter_bytes};
+use crate::connection::retained::ReadWait;
 use crate::connection::session_store::SessionStore;
 
 impl Connection {
