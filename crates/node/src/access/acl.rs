@@ -20,6 +20,7 @@ mod list;
 mod rights;
 
 use std::cmp::Reverse;
+use std::iter::zip;
 use std::sync::Arc;
 
 use codec::TopicFilter;
@@ -99,6 +100,18 @@ impl Acl {
     /// Returns whether there is nothing to enforce.
     pub(crate) fn allows_everything(&self) -> bool {
         self.rules.is_empty() && self.default == AclDefault::AllowIfEmpty
+    }
+
+    /// Returns whether the rights that `earlier` gave a client are valid under this ACL too, because
+    /// the two share every rule that applies to the client. The answer costs no compilation.
+    pub(crate) fn keeps_rights(&self, earlier: &Self, subject: Subject<'_>) -> bool {
+        if self.allows_everything() != earlier.allows_everything()
+            || self.wide_subscriptions != earlier.wide_subscriptions
+        {
+            return false;
+        }
+        let (now, before) = (self.audiences.of(subject), earlier.audiences.of(subject));
+        now.len() == before.len() && zip(now, before).all(|(now, before)| Arc::ptr_eq(now, before))
     }
 }
 
@@ -255,6 +268,28 @@ mod tests {
             groups: &[],
             rules: &[],
         }
+    }
+
+    #[test]
+    fn a_change_keeps_the_rights_of_the_clients_whose_rules_it_leaves_in_place() {
+        let allow = |who, topic| rule(Permission::Allow, who, "p", &[topic]);
+        let user = |name: &str| Who::User(name.to_owned());
+        let empty = Acl::of(Vec::new());
+        let before = empty.with_rules(vec![allow(Who::All, "d/%c"), allow(user("a"), "a")]);
+        let kept = |earlier: &Acl, rules: &[AclRule]| {
+            let acl = earlier.with_rules(rules.to_vec());
+            ["a", "b"].map(|name| acl.keeps_rights(earlier, subject(Some(name), "c")))
+        };
+        let appended = |rule| [before.rules(), &[rule]].concat();
+        assert_eq!(kept(&before, &appended(allow(user("x"), "x"))), [true; 2]);
+        assert_eq!(
+            kept(&before, &appended(allow(user("b"), "b"))),
+            [true, false]
+        );
+        assert_eq!(kept(&before, &appended(allow(Who::All, "x"))), [false; 2]);
+        assert_eq!(kept(&before, &before.rules()[..1]), [false, true]);
+        // The first rule ends `allow_if_empty` for everyone.
+        assert_eq!(kept(&empty, &[allow(user("x"), "x")]), [false; 2]);
     }
 
     #[test]

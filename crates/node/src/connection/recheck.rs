@@ -46,7 +46,9 @@ impl Connection {
         {
             return Err(self.revoked(&previous, cause));
         }
-        if !client.principal.update_groups(policy) && Arc::ptr_eq(&policy.acl, &previous.acl) {
+        let has_new_groups = client.principal.update_groups(policy);
+        let subject = client.principal.subject(client_id);
+        if !has_new_groups && policy.acl.keeps_rights(&previous.acl, subject) {
             return Ok(());
         }
         // Equal rights are replaced too, because they refer to the rules of their own ACL.
