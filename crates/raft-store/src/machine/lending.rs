@@ -35,6 +35,7 @@ use self::reports::Connections;
 pub use self::views::{DeadJob, LentGroup, LentMember};
 use super::{Machine, group_queue_id};
 use crate::model::command::{Effect, Refusal, Response, Targets};
+use crate::model::feature::Feature;
 use crate::model::ids::ShardId;
 use crate::model::lending::{GroupCommand, LendingKey, LendingStatus};
 
@@ -190,11 +191,13 @@ impl Machine {
         effects: &mut Vec<Effect>,
         call: impl FnOnce(&mut Lender, Timestamp, &mut dyn Queues, &mut Vec<Output>) -> R,
     ) -> R {
+        let has_seat_rows = self.has(Feature::SeatRows);
         let mut backlogs = Backlogs {
             queues: &self.lending.queues,
             sessions: &mut self.sessions,
             segments: &mut self.segments,
             changes: &mut self.changes,
+            changed_seats: has_seat_rows.then_some(&mut self.lending.changed),
         };
         let mut outputs = Vec::with_capacity(16);
         let result = call(

@@ -51,6 +51,9 @@ impl Machine {
 
     pub(super) fn raise_version(&mut self, version: u32) -> Response {
         if version > self.cluster_version() {
+            if Feature::SeatRows.is_in(version) && !self.has(Feature::SeatRows) {
+                self.start_seat_rows();
+            }
             self.cluster_version = version;
             self.changes.insert(StateKey::ClusterVersion);
         }

@@ -56,6 +56,8 @@ pub enum Feature {
     StoredBytes,
     /// The queue of a sink records how far its destination has confirmed it.
     SinkConfirmations,
+    /// Each seat of a member is a row, so that a change does not rewrite the member's other seats.
+    SeatRows,
 }
 
 impl Feature {
@@ -84,7 +86,7 @@ impl Feature {
             | Self::BridgeMarkHashes
             | Self::GroupQueues
             | Self::Sinks => 8,
-            Self::StoredBytes | Self::SinkConfirmations => 9,
+            Self::StoredBytes | Self::SinkConfirmations | Self::SeatRows => 9,
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use codec::{ClientId, Message, Qos, TopicName};
-use session::group::{BorrowerState, Entry, Group, GroupRow, Member, MemberId, Report};
+use session::group::{BorrowerState, Entry, Group, GroupRow, Member, MemberId, Report, Seat};
 
 use crate::model::command::Targets;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
@@ -136,6 +136,8 @@ pub enum LendingKey {
     Borrower(ClientId),
     /// Other shards: a report that shard 0 may not have taken, by number.
     Report(u64),
+    /// Shard 0, from cluster version 9: the seat of a member in a group.
+    Seat(MemberId, Group),
 }
 
 /// The value under a [`LendingKey`] of the same name.
@@ -153,4 +155,6 @@ pub enum LendingRecord {
     Borrower(MemberId, BorrowerState),
     /// A report, and its member.
     Report(MemberId, Report),
+    /// A seat.
+    Seat(Seat),
 }

@@ -17,6 +17,10 @@ pub trait Queues {
     /// Removes the oldest job of a group, and returns it with its position. Positions increase. The lender
     /// takes over the reference to its body.
     fn pop(&mut self, group: &Group) -> Option<(u64, Job)>;
+
+    /// Names the seat that has changed in a member's row, for an owner that stores each seat separately.
+    /// The member is reported as changed too.
+    fn seat_changed(&mut self, _member: MemberId, _group: &Group) {}
 }
 
 /// An event that changes a lender.

@@ -236,6 +236,7 @@ impl Lender {
             member.seats.remove(group);
         }
         step.out.push(Output::Changed(Row::Member(id)));
+        step.queues.seat_changed(id, group);
         self.index_seat(id, group);
         self.index_member(id);
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use codec::{ClientId, SubscriptionIdentifier};
-use session::group::{Group, Input, Job, Loss, Policy, Queues};
+use session::group::{Group, Input, Job, Loss, MemberId, Policy, Queues};
 use session::{Body, Delivery, QueueOverflow};
 
 use crate::machine::groups::group_of_queue;
@@ -16,6 +16,7 @@ use crate::machine::shared::SharedReach;
 use crate::machine::{Machine, SessionRecord, group_queue_id, is_group_queue};
 use crate::model::command::Effect;
 use crate::model::lending::Declaration;
+use crate::model::lending::LendingKey;
 use crate::model::paging::EndedQueue;
 use crate::model::state::StateKey;
 
@@ -41,9 +42,17 @@ pub(super) struct Backlogs<'a> {
     pub(super) sessions: &'a mut SessionTable<SessionRecord>,
     pub(super) segments: &'a mut Segments,
     pub(super) changes: &'a mut BTreeSet<StateKey>,
+    /// Where changed seats are recorded, if they are rows.
+    pub(super) changed_seats: Option<&'a mut BTreeSet<LendingKey>>,
 }
 
 impl Queues for Backlogs<'_> {
+    fn seat_changed(&mut self, member: MemberId, group: &Group) {
+        if let Some(changed) = &mut self.changed_seats {
+            changed.insert(LendingKey::Seat(member, Group::clone(group)));
+        }
+    }
+
     fn is_empty(&self, group: &Group) -> bool {
         let record = self
             .queues

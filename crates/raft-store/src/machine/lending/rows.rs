@@ -1,13 +1,15 @@
 //! PURE. The stored form of the queues, members and borrowers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use session::group::{Lender, MemberId, Rows};
+use session::group::{Lender, Member, MemberId, Rows};
 
 use super::borrowers::Hosted;
 use super::queues::GroupQueue;
 use crate::machine::load::StateError;
 use crate::machine::{Machine, group_queue_id};
+use crate::model::feature::Feature;
 use crate::model::lending::{LendingKey, LendingRecord};
 use crate::model::paging::FREED_BODY;
 
@@ -21,7 +23,11 @@ impl Machine {
                 lending.declared.get(group).cloned().flatten(),
             ),
             LendingKey::Member(id) => {
-                LendingRecord::Member(lender.member(*id)?.clone(), lending.connections.holder(*id))
+                let member = self.stored_member(lender.member(*id)?);
+                LendingRecord::Member(member, lending.connections.holder(*id))
+            }
+            LendingKey::Seat(id, group) => {
+                LendingRecord::Seat(*lender.member(*id)?.seats.get(group)?)
             }
             LendingKey::Job(group, position) => {
                 LendingRecord::Job(lender.entry(group, *position)?.clone())
@@ -35,6 +41,36 @@ impl Machine {
                 LendingRecord::Report(*id, report.clone())
             }
         })
+    }
+
+    /// Returns a member without the seats that are rows of their own.
+    fn stored_member(&self, member: &Member) -> Member {
+        if !self.has(Feature::SeatRows) {
+            return member.clone();
+        }
+        Member {
+            client_id: member.client_id.clone(),
+            focus: member.focus.clone(),
+            seats: BTreeMap::new(),
+            ..*member
+        }
+    }
+
+    fn seat_keys(&self) -> Vec<LendingKey> {
+        let mut keys = Vec::new();
+        for (id, member, _) in self.lending.lender.members_from(MemberId::first_of(0)) {
+            let groups = member.seats.keys().cloned();
+            keys.extend(groups.map(|group| LendingKey::Seat(id, group)));
+        }
+        keys
+    }
+
+    /// Moves the seats out of the rows of their members, when the cluster version begins to allow that.
+    pub(in crate::machine) fn start_seat_rows(&mut self) {
+        let members = self.lending.lender.members_from(MemberId::first_of(0));
+        let mut keys = Vec::from_iter(members.map(|(id, ..)| LendingKey::Member(id)));
+        keys.extend(self.seat_keys());
+        self.lending.changed.extend(keys);
     }
 
     pub(in crate::machine) fn lending_keys(&self) -> Vec<LendingKey> {
@@ -55,6 +91,9 @@ impl Machine {
         );
         keys.extend(lending.borrowers.keys().cloned().map(LendingKey::Borrower));
         keys.extend(lending.reports.keys().copied().map(LendingKey::Report));
+        if self.has(Feature::SeatRows) {
+            keys.extend(self.seat_keys());
+        }
         keys
     }
 
@@ -150,6 +189,15 @@ impl Machine {
             }
             (LendingKey::Report(number), LendingRecord::Report(id, report)) => {
                 self.lending.reports.insert(number, (id, report));
+            }
+            (LendingKey::Seat(id, group), LendingRecord::Seat(seat)) => {
+                let member = rows.members.get_mut(&id);
+                let member = member.ok_or(StateError::Missing("the member of a seat"))?;
+                // The seats of a group share one allocation of its filter.
+                let known = rows.groups.get_key_value(&group).map(|(known, _)| known);
+                member
+                    .seats
+                    .insert(Arc::clone(known.unwrap_or(&group)), seat);
             }
             // `decode_record` always returns the variant that matches the key.
             _ => return Err(StateError::Missing("the record for a key")),

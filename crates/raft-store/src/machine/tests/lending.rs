@@ -41,6 +41,7 @@ fn act(world: &mut World, (kind, worker, how): (u8, usize, usize)) {
         93..96 => world.shards[shard].1.restart(),
         96..98 => world.install_snapshot(),
         98 if how % 3 == 0 => world.recover(),
+        98 | 99 if how % 3 == 1 => drop(world.apply(shard, &Command::RaiseVersion { version: 9 })),
         _ => world.bury(),
     }
 }

@@ -7,7 +7,7 @@ use codec::{Timestamp, TopicName};
 use prost::Message;
 use session::BodyRef;
 use session::group::{
-    BorrowerState, Death, Entry, Focus, GroupRow, Job, Member, MemberId, Phase, Policy, Seat,
+    BorrowerState, Death, Entry, Focus, Grant, GroupRow, Job, Member, MemberId, Phase, Policy, Seat,
 };
 
 use super::field::{
@@ -40,6 +40,14 @@ pub(super) fn encode_lending(record: &LendingRecord) -> Vec<u8> {
         LendingRecord::Job(entry) => job_to_proto(entry).encode_to_vec(),
         LendingRecord::Borrower(id, state) => borrower_to_proto(*id, state).encode_to_vec(),
         LendingRecord::Report(id, report) => report_to_proto(*id, report).encode_to_vec(),
+        LendingRecord::Seat(seat) => proto::SeatRecord {
+            qos: seat.grant.qos.as_u8().into(),
+            is_suspended: seat.grant.is_suspended,
+            turn: seat.turn,
+            served: seat.served,
+            is_parked: seat.is_parked,
+        }
+        .encode_to_vec(),
     }
 }
 
@@ -55,7 +63,20 @@ pub(super) fn decode_lending(
         LendingKey::Borrower(_) => borrower_from_proto(&from_bytes("BorrowerRecord", bytes)?),
         LendingKey::Report(_) => report_from_proto(from_bytes("MemberReport", bytes)?)
             .map(|(id, report)| LendingRecord::Report(id, report)),
+        LendingKey::Seat(..) => seat_from_proto(&from_bytes("SeatRecord", bytes)?),
     }
+}
+
+fn seat_from_proto(record: &proto::SeatRecord) -> Result<LendingRecord, EncodingError> {
+    Ok(LendingRecord::Seat(Seat {
+        grant: Grant {
+            qos: qos_from_proto("SeatRecord.qos", record.qos)?,
+            is_suspended: record.is_suspended,
+        },
+        turn: record.turn,
+        served: record.served,
+        is_parked: record.is_parked,
+    }))
 }
 
 fn lending_to_proto(status: &LendingStatus) -> proto::LendingRecord {

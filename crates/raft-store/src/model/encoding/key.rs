@@ -87,6 +87,7 @@ const GROUP_MEMBER: u8 = 0xC6;
 const JOB: u8 = 0xC7;
 const BORROWER: u8 = 0xC8;
 const REPORT: u8 = 0xC9;
+const SEAT: u8 = 0xCA;
 const RETAINED: u8 = 0xD0;
 const SEGMENT: u8 = 0xE0;
 const BODY: u8 = 0xF0;
@@ -205,20 +206,19 @@ fn lending_key(key: &LendingKey) -> Vec<u8> {
     match key {
         LendingKey::Status => vec![LENDING],
         LendingKey::Group(group) => join(GROUP, &[group.as_bytes(), &[END]]),
-        LendingKey::Member(id) => join(
-            GROUP_MEMBER,
-            &[
-                &id.shard.to_be_bytes(),
-                &[id.is_hosted.into()],
-                &id.epoch.to_be_bytes(),
-            ],
-        ),
+        LendingKey::Member(id) => member_key(GROUP_MEMBER, *id, &[]),
         LendingKey::Job(group, position) => {
             join(JOB, &[group.as_bytes(), &[END], &position.to_be_bytes()])
         }
         LendingKey::Borrower(client_id) => client_key(BORROWER, client_id, &[]),
         LendingKey::Report(number) => join(REPORT, &[&number.to_be_bytes()]),
+        LendingKey::Seat(id, group) => member_key(SEAT, *id, group.as_bytes()),
     }
+}
+
+fn member_key(kind: u8, id: MemberId, rest: &[u8]) -> Vec<u8> {
+    let (shard, epoch) = (id.shard.to_be_bytes(), id.epoch.to_be_bytes());
+    join(kind, &[&shard, &[id.is_hosted.into()], &epoch, rest])
 }
 
 fn client_key(kind: u8, client_id: &ClientId, rest: &[u8]) -> Vec<u8> {
@@ -284,6 +284,10 @@ pub fn decode_key(bytes: &[u8]) -> Result<StateKey, EncodingError> {
         JOB => StateKey::Lending(LendingKey::Job(rest.group()?, rest.u64("position")?)),
         BORROWER => StateKey::Lending(LendingKey::Borrower(rest.client_id()?)),
         REPORT => StateKey::Lending(LendingKey::Report(rest.u64("report number")?)),
+        SEAT => {
+            let (member, group) = (rest.member()?, Group::new(rest.filter_to_end()?));
+            StateKey::Lending(LendingKey::Seat(member, group))
+        }
         PAGING => StateKey::Paging,
         FAN_OUT => StateKey::FanOut(rest.u64("fan-out number")?),
         PASS => StateKey::Pass(rest.client_id()?),

@@ -6,8 +6,10 @@ use super::world::{LIMITS, World, group};
 use crate::machine::group_queue_id;
 use crate::machine::tests::*;
 use crate::model::command::Refusal;
-use crate::model::lending::{GroupCommand, Joiner};
+use crate::model::encoding::decode_key;
+use crate::model::lending::{GroupCommand, Joiner, LendingKey};
 use crate::model::paging::QueueLimits;
+use crate::model::state::StateKey;
 
 /// One worker of each kind.
 const KINDS: [usize; 3] = [0, 2, 4];
@@ -237,4 +239,32 @@ fn the_queues_are_not_used_below_their_version() {
             Response::Refused(Refusal::Malformed)
         );
     }
+}
+
+#[test]
+fn seats_become_rows_at_version_9_and_survive_a_restart() {
+    let seat_rows = |world: &mut World| {
+        let paging = &mut world.shards[0].1;
+        paging.restart();
+        let keys = paging.rows.keys().map(|key| decode_key(key).unwrap());
+        keys.filter(|key| matches!(key, StateKey::Lending(LendingKey::Seat(..))))
+            .count()
+    };
+    let mut world = started();
+    world.declare(100, 0);
+    join(&mut world, KINDS[0], 5);
+    join(&mut world, KINDS[1], 5);
+    assert_eq!(seat_rows(&mut world), 0);
+
+    world.apply(0, &Command::RaiseVersion { version: 9 });
+    assert_eq!(seat_rows(&mut world), 2);
+    join(&mut world, KINDS[2], 5);
+    assert_eq!(publish(&mut world, 20), 20);
+    assert_eq!(seat_rows(&mut world), 3);
+
+    world.unsubscribe(KINDS[0]);
+    world.run_leaders();
+    assert_eq!(seat_rows(&mut world), 2);
+    world.drain();
+    assert_eq!((world.finished.len(), world.dropped.len()), (20, 0));
 }

@@ -291,6 +291,10 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
             LendingKey::Borrower(client),
             LendingRecord::Borrower(id, it)
         )),
+        (member_id(), member()).prop_filter_map("it has no seat", |(id, mut member)| {
+            let (group, seat) = member.seats.pop_first()?;
+            Some((LendingKey::Seat(id, group), LendingRecord::Seat(seat)))
+        }),
         (any::<u64>(), member_id(), report()).prop_map(|(number, id, it)| (
             LendingKey::Report(number),
             LendingRecord::Report(id, it)
