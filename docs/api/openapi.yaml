@@ -2273,7 +2273,7 @@ paths:
       operationId: skipSinkMessage
       tags: [cluster]
       summary: Remove the first message from the queue of a sink that cannot write it
-      description: The message is published to the sink's `dead_letter_topic`, or dropped if there is none. The response is 409 if the queue is empty or the sink is writing. Requires the `admin` role.
+      description: The message is published to the sink's `dead_letter_topic`, or dropped if there is none. The response is 409 if the queue is empty, or its first message is not at the `failing_position` of the sink. Requires the `admin` role.
       parameters:
         - name: name
           in: path
@@ -4101,6 +4101,9 @@ components:
           description: Those that have expired or exceeded a limit, lost QoS 0 messages, dead letters without a subscriber, and rows that the database has lost.
         last_error:
           type: [string, 'null']
+        failing_position:
+          type: [integer, 'null']
+          description: The position of a message that has failed in a batch of its own, and may therefore be skipped.
         is_rejecting:
           type: boolean
           description: Whether the destination has rejected at least ten messages within five minutes.

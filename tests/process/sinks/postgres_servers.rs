@@ -13,6 +13,7 @@ use super::{
     IN_TIME, publish, wait_for_alert, wait_for_error, wait_for_rows, wait_for_status,
     wait_until_written, with_sink, written,
 };
+use crate::harness::operator::command;
 use crate::harness::scene::payloads;
 
 /// Returns a sink whose name is also its table.
@@ -61,27 +62,55 @@ async fn each_transaction_is_durable_behind_a_pooler() {
 #[tokio::test]
 async fn a_sink_ends_only_its_own_statements() {
     let name = "a_sink_ends_only_its_own_statements";
+    end_own_statement(name, "SELECT 1", "pooler").await;
+}
+
+#[tokio::test]
+async fn a_sink_that_assumes_a_role_ends_its_own_statements() {
+    let name = "a_sink_that_assumes_a_role_ends_its_own_statements";
+    let setup = "CREATE ROLE app; GRANT app TO holdfast; GRANT ALL ON SCHEMA public TO app;
+        ALTER ROLE holdfast SET role app";
+    end_own_statement(name, setup, "pooler").await;
+}
+
+#[tokio::test]
+async fn a_sink_ends_its_own_statements_on_a_server_that_does_not_show_them() {
+    let name = "a_sink_ends_its_own_statements_on_a_server_that_does_not_show_them";
+    end_own_statement(name, "ALTER ROLE holdfast SET track_activities = off", "").await;
+}
+
+/// Restarts a node while its statement hangs beside that of another program. Both use `application_name`,
+/// unless it is empty.
+async fn end_own_statement(name: &'static str, setup: &str, application_name: &str) {
     let database = Postgres::with_database().await;
-    let url = format!("{}/iot?application_name=pooler", database.address());
+    database.query(setup).await;
+    let mut url = format!("{}/iot", database.address());
+    if !application_name.is_empty() {
+        url = format!("{url}?application_name={application_name}");
+    }
     let options = with_sink(1, &sink(&database, "mqtt_messages", &url));
     let mut cluster = Cluster::start(name, options).await;
     wait_until_written(&cluster).await;
-    let hang_once = "CREATE SEQUENCE calls; GRANT USAGE ON calls TO holdfast;
+    let hang_once = "CREATE SEQUENCE calls; GRANT USAGE ON calls TO PUBLIC;
         CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         IF nextval('calls') = 1 THEN PERFORM pg_sleep(600); END IF; RETURN NEW; END $$;
         CREATE TRIGGER hang BEFORE INSERT ON mqtt_messages FOR EACH ROW EXECUTE FUNCTION hang()";
     database.query(hang_once).await;
     let mut other_program = database.psql_as("holdfast", "SELECT pg_sleep(600)");
-    other_program.env("PGAPPNAME", "pooler").kill_on_drop(true);
+    other_program
+        .env("PGAPPNAME", application_name)
+        .kill_on_drop(true);
     let _running = other_program.spawn().unwrap();
-    publish(&cluster, &payloads("n", 0..1)).await;
     let sleeping = "pg_stat_activity WHERE wait_event = 'PgSleep'";
+    wait_for_rows(&database, sleeping, 1).await;
+    let sleepers = format!("SELECT pid FROM {sleeping}");
+    let other_session = database.query(&sleepers).await;
+    publish(&cluster, &payloads("n", 0..1)).await;
     wait_for_rows(&database, sleeping, 2).await;
     cluster.kill(1);
     cluster.restart_all().await;
     wait_until_written(&cluster).await;
-    let survivors = format!("SELECT query FROM {sleeping}");
-    assert_eq!(database.query(&survivors).await, ["SELECT pg_sleep(600)"]);
+    assert_eq!(database.query(&sleepers).await, other_session);
 }
 
 #[tokio::test]
@@ -192,6 +221,61 @@ async fn the_certificates_from_the_manual_of_postgresql_work_only_for_their_host
 }
 
 #[tokio::test]
+async fn a_version_1_certificate_is_trusted_only_through_a_ca() {
+    let name = "a_version_1_certificate_is_trusted_only_through_a_ca";
+    let mut database = Postgres::with_database().await;
+    let new = "-new -nodes -newkey rsa:2048 -days 9";
+    fs::write(
+        database.path("ca.ext"),
+        "basicConstraints = critical, CA:TRUE",
+    )
+    .unwrap();
+    fs::write(database.path("other.ext"), "basicConstraints = CA:FALSE").unwrap();
+    for arguments in [
+        format!("req -x509 {new} -subj /CN=root -out root.crt -keyout root.key"),
+        format!("req {new} -subj /CN=middle -out middle.csr -keyout middle.key"),
+        format!("req {new} -subj /CN=localhost -out leaf.csr -keyout leaf.key"),
+    ] {
+        openssl(&database, &arguments);
+    }
+    let only_tls_1_2 = "ALTER SYSTEM SET ssl_max_protocol_version = 'TLSv1.2'";
+    database.query(only_tls_1_2).await;
+    let root = database.path("root.crt");
+    let (url, root) = (by_name(&database), root.display());
+    let url = format!("{url}&sslmode=verify-full&sslrootcert={root}");
+    let options = with_sink(1, &sink(&database, "mqtt_messages", &url));
+
+    serve_chain(&mut database, "other.ext").await;
+    let cluster = Cluster::start(name, options).await;
+    publish(&cluster, &payloads("n", 0..3)).await;
+    wait_for_error(&cluster, "invalid peer certificate").await;
+    serve_chain(&mut database, "ca.ext").await;
+    wait_until_written(&cluster).await;
+    assert_eq!(database.count("mqtt_messages").await, 3);
+}
+
+/// Restarts a database with a certificate whose issuer has the extensions in a file.
+async fn serve_chain(database: &mut Postgres, extensions: &str) {
+    for arguments in [
+        format!(
+            "-CA root.crt -CAkey root.key -in middle.csr -out middle.crt -extfile {extensions}"
+        ),
+        "-CA middle.crt -CAkey middle.key -in leaf.csr -out leaf.crt".to_owned(),
+    ] {
+        openssl(
+            database,
+            &format!("x509 -req -days 9 -CAcreateserial {arguments}"),
+        );
+    }
+    database.crash().await;
+    let read = |name| fs::read_to_string(database.path(name)).unwrap();
+    let chain = read("leaf.crt") + &read("middle.crt");
+    fs::write(database.path("server.crt"), chain).unwrap();
+    fs::write(database.path("server.key"), read("leaf.key")).unwrap();
+    database.start().await;
+}
+
+#[tokio::test]
 async fn rows_wait_for_a_missing_partition() {
     let database = Postgres::with_database().await;
     let table = "SET ROLE holdfast; CREATE TABLE mqtt_messages (stream text, position bigint,
@@ -242,6 +326,12 @@ async fn rows_that_the_database_has_lost_are_reported_once() {
     cluster.kill(1);
     cluster.restart_all().await;
     assert_eq!(wait_until_written(&cluster).await["dropped"], 0);
+    // The database goes back to before the sink's first connection.
+    cluster.kill(1);
+    let drop_tables = "DROP TABLE mqtt_messages, mqtt_messages_checkpoints";
+    database.query(drop_tables).await;
+    cluster.restart_all().await;
+    wait_for_alert(&cluster, "positions 1 to 40").await;
 }
 
 #[tokio::test]
@@ -262,4 +352,24 @@ async fn messages_that_leave_the_queue_unwritten_are_no_lost_rows() {
     })
     .await;
     assert!(wait_until_written(&cluster).await["lost_rows"].is_null());
+}
+
+#[tokio::test]
+async fn a_message_that_has_not_failed_alone_is_not_skipped() {
+    let name = "a_message_that_has_not_failed_alone_is_not_skipped";
+    let database = Postgres::with_database().await;
+    let sink = database.sink(database.address(), "sensors/#");
+    database.query("ALTER ROLE holdfast NOLOGIN").await;
+    let cluster = Cluster::start(name, with_sink(1, &sink)).await;
+    publish(&cluster, &payloads("n", 0..3)).await;
+    let stalled = wait_for_status(&cluster, "the sink is stalled", |it| {
+        it["state"] == "stalled"
+    })
+    .await;
+    let arguments = format!("sinks skip {}", stalled["name"].as_str().unwrap());
+    let refused = command(&cluster, 1, &arguments).await.error;
+    assert!(refused.contains("has not failed in a batch"), "{refused}");
+    database.query("ALTER ROLE holdfast LOGIN").await;
+    wait_until_written(&cluster).await;
+    assert_eq!(database.count("mqtt_messages").await, 3);
 }

@@ -321,7 +321,7 @@ async fn batches_shrink_to_a_failing_message_which_an_operator_skips() {
     sent.insert(3, "crash".to_owned());
     publish(&cluster, &sent).await;
     wait_for_status(&cluster, "only the failing message blocks", |it| {
-        it["backlog"] == 7 && it["state"] == "stalled"
+        it["backlog"] == 7 && it["failing_position"] == 4
     })
     .await;
     let skipped = command(&cluster, 1, "sinks skip hook").await.out;

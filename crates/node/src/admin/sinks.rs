@@ -41,7 +41,7 @@ pub(super) async fn list(
     })
 }
 
-/// Handles `POST /sinks/{name}/skip`: removes the first message from the queue of a sink that is failing.
+/// Handles `POST /sinks/{name}/skip`: removes the first message from the queue of a sink, if it keeps failing.
 pub(super) async fn skip(
     State(state): State<Arc<AdminState>>,
     Name(name): Name,
@@ -56,10 +56,10 @@ pub(super) async fn skip(
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     propose(&local, queue.shard.id(), &Command::Barrier).await?;
     let (position, message) = first_message(&queue)?;
-    let is_writing = |it: &Sink| it.name == name && it.state == BridgeState::Connected;
-    if merge(broker, &cluster.nodes().await).iter().any(is_writing) {
+    let is_failing = |it: &Sink| it.name == name && it.failing_position == Some(position);
+    if !merge(broker, &cluster.nodes().await).iter().any(is_failing) {
         return Err(Problem::conflict(
-            "the sink is writing its messages: none needs to be skipped",
+            "the first message has not failed in a batch of its own, so it may not be the cause: if the sink is stalled, wait for its batches to shrink and retry",
         ));
     }
     let is_dead_letter = publish_dead_letter(broker, sink, &queue, (position, &message)).await?;
@@ -169,7 +169,7 @@ fn alerts_of(sink: &Sink) -> Vec<(AlertName, String)> {
     }
     if let Some(lost) = sink.lost_rows {
         let detail = format!(
-            "The database of sink {name} has lost the rows at the positions {} to {}, which it had confirmed",
+            "The database of sink {name} has lost the rows at the positions {} to {}, which it had confirmed. If you have just changed the sink's table or database, they are in the former one",
             lost.first_position, lost.last_position
         );
         alerts.push((AlertName::SinkLostRows, detail));

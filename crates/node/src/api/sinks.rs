@@ -41,6 +41,9 @@ pub(crate) struct Sink {
     /// subscriber, or by the database.
     pub(crate) dropped: u64,
     pub(crate) last_error: Option<String>,
+    /// The position of a message that has failed in a batch of its own, and may therefore be skipped.
+    #[serde(default)]
+    pub(crate) failing_position: Option<u64>,
     /// Whether it has set many messages aside recently.
     #[serde(default)]
     pub(crate) is_rejecting: bool,

@@ -36,6 +36,8 @@ struct Status {
     rejected: u64,
     dropped: u64,
     last_error: Option<String>,
+    /// See [`Sink::failing_position`].
+    failing_position: Option<u64>,
     /// When the last [`REJECTIONS_MIN`] messages were set aside, oldest first.
     rejections: VecDeque<Instant>,
     /// When the database was last found to have lost rows, and their positions.
@@ -83,9 +85,17 @@ impl Sinks {
                 .since
                 .filter(|_| continues)
                 .or_else(|| Some(Instant::now()));
+            if !is_failure(&state) {
+                status.failing_position = None;
+            }
             status.state = state;
             status.last_error = error.or_else(|| status.last_error.take());
         });
+    }
+
+    /// Records the position of a message that has failed in a batch of its own.
+    pub(crate) fn set_failing(&self, name: &str, position: Option<u64>) {
+        self.with_status(name, |status| status.failing_position = position);
     }
 
     /// Forgets an error that says nothing about the destination.
@@ -218,6 +228,7 @@ fn describe(broker: &Broker, name: &str, queue: &Queue<'_>, status: Status) -> S
         rejected: status.rejected,
         dropped: status.dropped.saturating_add(overflow.unwrap_or(0)),
         last_error: status.last_error,
+        failing_position: status.failing_position,
         other: UnknownFields::new(),
     }
 }

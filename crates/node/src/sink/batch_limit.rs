@@ -7,7 +7,7 @@
 pub(super) enum SizeHint {
     /// The destination has not examined the batch.
     Unrelated,
-    /// The error can have many causes, one of which is the size.
+    /// The error can have many causes, such as the size or one of the messages.
     Possible,
     /// The batch was too slow or too large.
     Likely,

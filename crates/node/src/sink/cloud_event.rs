@@ -96,7 +96,8 @@ fn media_type(text: &str) -> Option<Mime> {
     let is_valid = text.is_ascii()
         && !text.contains(is_forbidden)
         && is_name(parsed.type_().as_str())
-        && is_name(parsed.subtype().as_str());
+        && is_name(parsed.subtype().as_str())
+        && !text.trim_end().ends_with([';', '=']);
     is_valid.then_some(parsed)
 }
 
@@ -163,6 +164,8 @@ mod tests {
             ("json", "application/json", true),
             ("text/", "application/json", true),
             ("*/*", "application/json", true),
+            ("a/b;c=", "application/json", true),
+            ("a/b;c=d;", "application/json", true),
             ("a/b\r\nc: d", "application/json", true),
             ("Application/JSON; a=b", "application/json; a=b", true),
             ("application/senml+json", "application/senml+json", true),

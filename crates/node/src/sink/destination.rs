@@ -31,16 +31,14 @@ pub(super) struct Written {
 }
 
 impl<'a> Destination<'a> {
-    /// Reads the files of the sink, and connects. A database also returns its checkpoint, which starts at
-    /// the position `confirmed` if it is new.
+    /// Reads the files of the sink, and connects. A database also returns its checkpoint.
     pub(super) async fn open(
         sink: &'a SinkConfig,
         stream: &'a str,
-        confirmed: u64,
     ) -> Result<(Self, Option<Checkpoint>), SinkError> {
         match &sink.target {
             SinkTarget::Postgres(keys) => {
-                let (database, checkpoint) = Database::open(sink, keys, stream, confirmed).await?;
+                let (database, checkpoint) = Database::open(sink, keys, stream).await?;
                 Ok((Self::Database(Box::new(database)), Some(checkpoint)))
             }
             SinkTarget::Http(keys) => Ok((

@@ -86,15 +86,13 @@ impl SinkError {
             Self::Timeout(_) => SizeHint::Likely,
             Self::Status { status, .. } => match status.as_u16() {
                 408 | 413 | 504 => SizeHint::Likely,
-                429 | 500.. => SizeHint::Possible,
-                _ => SizeHint::Unrelated,
+                // One message can cause any status, and is found only in a batch of its own.
+                _ => SizeHint::Possible,
             },
             Self::Request(error) => hint_of_request(error),
             Self::Postgres(error) => match error.code().map(SqlState::code) {
                 // `statement_timeout` and `transaction_timeout`.
                 Some("57014" | "25P04") => SizeHint::Likely,
-                // The privileges or the schema.
-                Some(code) if code.starts_with("42") => SizeHint::Unrelated,
                 // A pooler may just close the connection.
                 Some(_) | None => SizeHint::Possible,
             },

@@ -27,13 +27,11 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// Connects, creates the tables that are missing, and returns the checkpoint of the stream. A new
-    /// checkpoint starts at the position `confirmed`.
+    /// Connects, creates the tables that are missing, and returns the checkpoint of the stream.
     pub(super) async fn open(
         sink: &SinkConfig,
         keys: &PostgresSink,
         stream: &str,
-        confirmed: u64,
     ) -> Result<(Self, Checkpoint), SinkError> {
         let mut url = PostgresUrl::parse(sink.url.expose())?;
         if let Some(path) = &keys.password_file {
@@ -43,7 +41,7 @@ impl Database {
             tls::apply_ca(&mut url.tls, ca);
         }
         if url.config.get_application_name().is_none() {
-            url.config.application_name(format!("holdfast {stream}"));
+            url.config.application_name(sql::application_name(stream));
         }
         let connector = Connector {
             url: &url,
@@ -58,17 +56,15 @@ impl Database {
             insert_rejects: tables.insert_rejects(),
             advance_checkpoint: tables.advance_checkpoint(),
         };
-        let checkpoint = in_time(sink, database.prepare(&tables, confirmed)).await?;
+        let checkpoint = in_time(sink, database.prepare(&tables)).await?;
         Ok((database, checkpoint))
     }
 
-    async fn prepare(&self, tables: &Tables, confirmed: u64) -> Result<Checkpoint, SinkError> {
-        let (client, mark) = (&self.session.client, sql::mark(&self.stream));
+    async fn prepare(&self, tables: &Tables) -> Result<Checkpoint, SinkError> {
+        let client = &self.session.client;
         // Without the privilege, the sink waits for the lock instead.
-        client
-            .query_typed(sql::END_FORMER_OWNERS, &[(&mark, Type::TEXT)])
-            .await
-            .ok();
+        let statements = sql::end_former_owners(&self.stream);
+        client.batch_execute(&statements).await.ok();
         for (name, definition) in tables.definitions() {
             // Even IF NOT EXISTS requires the privilege to create a table.
             let exists = client
@@ -79,11 +75,8 @@ impl Database {
                 client.batch_execute(&create).await?;
             }
         }
-        let position = confirmed.cast_signed();
-        let parameters: [(&(dyn ToSql + Sync), Type); 2] =
-            [(&self.stream, Type::TEXT), (&position, Type::INT8)];
         let row = client
-            .query_typed_one(&tables.open_checkpoint(), &parameters)
+            .query_typed_one(&tables.open_checkpoint(), &[(&self.stream, Type::TEXT)])
             .await?;
         Ok(Checkpoint {
             position: row.try_get::<_, i64>(0)?.cast_unsigned(),

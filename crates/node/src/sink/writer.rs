@@ -153,8 +153,7 @@ impl<'a> Writer<'a> {
     }
 
     async fn attempt(&self, attempts: &mut Attempts) -> Result<Infallible, SinkError> {
-        let (destination, checkpoint) =
-            Destination::open(self.sink, &self.stream, self.confirmed()).await?;
+        let (destination, checkpoint) = Destination::open(self.sink, &self.stream).await?;
         if let Some(checkpoint) = checkpoint {
             self.resume_at(checkpoint).await?;
             self.report_rollback(&destination, checkpoint.position, self.confirmed())
@@ -219,7 +218,8 @@ impl<'a> Writer<'a> {
     }
 
     /// Reports the messages that a database has lost, if its `checkpoint` is behind what it had `confirmed`.
-    /// Then advances the checkpoint, so that they are reported once.
+    /// A checkpoint that was lost too is at position 0. Then advances the checkpoint, so that the messages
+    /// are reported once.
     async fn report_rollback(
         &self,
         destination: &Destination<'_>,
@@ -354,6 +354,7 @@ impl<'a> Writer<'a> {
                 Err(error) if !error.is_rejection() => {
                     let hint = error.size_hint();
                     attempts.batch_limit.record_failure(part.len(), hint);
+                    self.report_failing(part);
                     return Err(error);
                 }
                 Err(error) if part.len() > 1 => {
@@ -365,7 +366,10 @@ impl<'a> Writer<'a> {
                     parts.extend([second, first]);
                     continue;
                 }
-                Err(error) => self.set_aside(destination, last, error).await?,
+                Err(error) => {
+                    self.report_failing(part);
+                    self.set_aside(destination, last, error).await?
+                }
             };
             *finished = finished.saturating_add(part.len());
             last.position.inspect(|position| self.advance(*position));
@@ -378,6 +382,15 @@ impl<'a> Writer<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Allows an operator to skip the message of a batch that has failed, if it has only one.
+    fn report_failing(&self, batch: &[Item]) {
+        if let [item] = batch {
+            self.broker
+                .sinks
+                .set_failing(&self.sink.name, item.position);
+        }
     }
 
     /// Moves a rejected message to the rejects table or the dead-letter topic.

@@ -9,13 +9,29 @@ use crate::config::PostgresSink;
 const COMMIT_DURABLY: &str = "set_config('synchronous_commit', \
     coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
-/// Ends the unfinished statements that start with the mark `$1`, because they may hold the checkpoint. Only
-/// a statement identifies its sender: a pooler shares the user and the `application_name` among programs.
-pub(super) const END_FORMER_OWNERS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-    WHERE left(query, length($1)) = $1 AND usename = current_user AND state <> 'idle'";
+/// Returns the statements that end the unfinished work of earlier connections, which may hold the
+/// checkpoint of a stream.
+///
+/// The [`mark`] identifies that work, because a pooler can give all programs one `application_name`. A server
+/// with `track_activities = off` shows no statements, so there the name must contain the stream. A user can
+/// see and end its sessions only as itself, not in a role that it assumes at login.
+pub(super) fn end_former_owners(stream: &str) -> String {
+    let (mark, name) = (mark(stream), application_name(stream));
+    format!(
+        "SET LOCAL ROLE NONE;
+         SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+         WHERE usename = session_user AND pid <> pg_backend_pid() AND state <> 'idle'
+           AND (query LIKE '{mark}%' OR (state = 'disabled' AND application_name = '{name}'))"
+    )
+}
+
+/// Returns the `application_name` of a sink whose URL has none.
+pub(super) fn application_name(stream: &str) -> String {
+    format!("holdfast {stream}")
+}
 
 /// Returns the comment that starts each statement that locks the checkpoint of a stream.
-pub(super) fn mark(stream: &str) -> String {
+fn mark(stream: &str) -> String {
     format!("/* holdfast {stream} */")
 }
 
@@ -62,11 +78,11 @@ impl Tables {
         ]
     }
 
-    /// Returns the checkpoint of the stream `$1`, after creating it at the position `$2` if necessary.
+    /// Returns the checkpoint of the stream `$1`, after creating it if necessary.
     pub(super) fn open_checkpoint(&self) -> String {
         let (mark, checkpoints) = (&self.mark, &self.checkpoints);
         format!(
-            "{mark} INSERT INTO {checkpoints} AS known (stream, position, digest) VALUES ($1, $2, 0) \
+            "{mark} INSERT INTO {checkpoints} AS known (stream, position, digest) VALUES ($1, 0, 0) \
              ON CONFLICT (stream) DO UPDATE SET position = known.position \
              RETURNING position, digest, {COMMIT_DURABLY}"
         )

@@ -15,7 +15,9 @@ use tokio_rustls::rustls::client::danger::{
 };
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{
+    CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime,
+};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
@@ -124,45 +126,48 @@ impl Verifier {
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)
     }
 
-    /// Checks a certificate that the Web PKI has rejected with `error`. It is valid if the CA file has the
-    /// certificate itself, or else if it has version 1 and a CA of that file has signed it.
-    fn verify_directly(
+    /// Returns whether a certificate that the Web PKI rejects is trusted nevertheless: the CA file has the
+    /// certificate itself, or it has version 1 and leads to a CA of that file.
+    fn is_trusted_directly(
         &self,
-        certificate: &CertificateDer<'_>,
+        (certificate, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
         trusted: &[CertificateDer<'static>],
         now: UnixTime,
-        error: Error,
-    ) -> Result<(), Error> {
-        let parsed = parse(certificate)?;
-        let is_issuer = |issuer: X509Certificate<'_>| {
-            let (key, signature) = (
-                &issuer.public_key().subject_public_key,
-                &parsed.signature_value,
-            );
-            let signed = parsed.tbs_certificate.as_ref();
-            let mut algorithms = self.algorithms.all.iter();
-            issuer.subject().as_raw() == parsed.issuer().as_raw()
-                && algorithms.any(|it| {
-                    it.verify_signature(&key.data, signed, &signature.data)
-                        .is_ok()
-                })
-        };
-        let is_version_1 = parsed.version().0 == 0;
-        let is_trusted = trusted.iter().any(|candidate| {
-            candidate.as_ref() == certificate.as_ref()
-                || (is_version_1 && parse(candidate).is_ok_and(is_issuer))
-        });
-        if !is_trusted {
-            return Err(error);
+    ) -> Result<bool, Error> {
+        let mut current = parse(certificate)?;
+        check_validity(&current, now)?;
+        if trusted.iter().any(|it| it.as_ref() == certificate.as_ref()) {
+            return Ok(true);
         }
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        if now < parsed.validity().not_before.timestamp() {
-            return Err(CertificateError::NotValidYet.into());
+        if !is_version_1(&current) {
+            return Ok(false);
         }
-        if now > parsed.validity().not_after.timestamp() {
-            return Err(CertificateError::Expired.into());
+        let authorities = Vec::from_iter(trusted.iter().filter_map(|it| parse(it).ok()));
+        let is_signed_by_authority =
+            |signed: &X509Certificate<'_>| authorities.iter().any(|it| self.has_issued(it, signed));
+        for (cas_below, intermediate) in (0..).zip(intermediates) {
+            if is_signed_by_authority(&current) {
+                return Ok(true);
+            }
+            let issuer = parse(intermediate)?;
+            check_validity(&issuer, now)?;
+            if !is_ca_for(&issuer, cas_below) || !self.has_issued(&issuer, &current) {
+                return Ok(false);
+            }
+            current = issuer;
         }
-        Ok(())
+        Ok(is_signed_by_authority(&current))
+    }
+
+    /// An issuer with name constraints does not count, because only the Web PKI checks them.
+    fn has_issued(&self, issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+        let (signed, signature) = (
+            certificate.tbs_certificate.as_ref(),
+            &certificate.signature_value.data,
+        );
+        matches!(issuer.name_constraints(), Ok(None))
+            && issuer.subject().as_raw() == certificate.issuer().as_raw()
+            && has_signed(issuer, (signed, signature), self.algorithms.all)
     }
 }
 
@@ -186,8 +191,11 @@ impl ServerCertVerifier for Verifier {
                 certificates,
                 checks_name,
             } => {
-                if let Err(error) = self.verify_chain((certificate, intermediates), roots, now) {
-                    self.verify_directly(certificate, certificates, now, error)?;
+                let chain = (certificate, intermediates);
+                if let Err(error) = self.verify_chain(chain, roots, now)
+                    && !self.is_trusted_directly(chain, certificates, now)?
+                {
+                    return Err(error);
                 }
                 if *checks_name && !names_host(&parse(certificate)?, &host.to_str()) {
                     return Err(CertificateError::NotValidForName.into());
@@ -203,7 +211,23 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        let parsed = parse(certificate)?;
+        if !is_version_1(&parsed) {
+            return crypto::verify_tls12_signature(
+                message,
+                certificate,
+                signature,
+                &self.algorithms,
+            );
+        }
+        for (scheme, algorithms) in self.algorithms.mapping {
+            if *scheme == signature.scheme
+                && has_signed(&parsed, (message, signature.signature()), algorithms)
+            {
+                return Ok(HandshakeSignatureValid::assertion());
+            }
+        }
+        Err(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
@@ -228,6 +252,41 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>,
         Ok((_, parsed)) => Ok(parsed),
         Err(_syntax) => Err(CertificateError::BadEncoding.into()),
     }
+}
+
+fn is_version_1(certificate: &X509Certificate<'_>) -> bool {
+    certificate.version().0 == 0
+}
+
+fn check_validity(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    if now < certificate.validity().not_before.timestamp() {
+        return Err(CertificateError::NotValidYet.into());
+    }
+    if now > certificate.validity().not_after.timestamp() {
+        return Err(CertificateError::Expired.into());
+    }
+    Ok(())
+}
+
+/// Returns whether a certificate is that of a CA which may have this many other CAs below it.
+fn is_ca_for(certificate: &X509Certificate<'_>, cas_below: u32) -> bool {
+    let Ok(Some(constraints)) = certificate.basic_constraints() else {
+        return false;
+    };
+    let cas_max = constraints.value.path_len_constraint.unwrap_or(u32::MAX);
+    constraints.value.ca && cas_below <= cas_max
+}
+
+/// Returns whether the key of a certificate has signed a message, with one of the algorithms.
+fn has_signed(
+    certificate: &X509Certificate<'_>,
+    (message, signature): (&[u8], &[u8]),
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+) -> bool {
+    let key = &certificate.public_key().subject_public_key.data;
+    let mut algorithms = algorithms.iter();
+    algorithms.any(|it| it.verify_signature(key, message, signature).is_ok())
 }
 
 /// Returns whether a certificate is for a host. Its Common Name counts only if it has no alternative name
