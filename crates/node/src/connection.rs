@@ -234,6 +234,7 @@ impl Connection {
         self.refresh_policy()?;
         self.return_unsent_shared()?;
         self.take_mail()?;
+        self.continue_recheck();
         self.take_packets()?;
         let mut held = self.broker.lease.is_held();
         if held {

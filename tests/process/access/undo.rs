@@ -11,7 +11,8 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, wait_unti
 
 use crate::access::acl::{delivered, suback, with_will};
 use crate::cli::commands::ask;
-use crate::harness::access::{change, cluster, connected, counted, rule, store_rules};
+use crate::harness::access::{call, change, cluster, connected, counted, rule, store_rules};
+use crate::harness::bulk::Bulk;
 use crate::harness::scene;
 use crate::upgrade::rolling_upgrade::VERSION_5;
 
@@ -308,6 +309,41 @@ async fn a_shared_subscription_is_suspended_and_resumed_across_a_failover() {
     assert_eq!(unsuback.reason_codes, [ReasonCode::Success]);
     wait_subscription(&cluster, SUSPENDED, false).await;
     wait_subscription(&cluster, SHARED, false).await;
+}
+
+#[tokio::test]
+async fn more_shared_subscriptions_than_one_step_replaces_are_all_suspended_and_resumed() {
+    const GROUPS: usize = 60;
+    let name = "more_shared_subscriptions_than_one_step_replaces_are_all_suspended_and_resumed";
+    let cluster = cluster(name, 1, "anonymous = true\n".to_owned()).await;
+    let admin = cluster.admin(1);
+    let sessions = [
+        ConnectOptions::persistent("stays", V5),
+        ConnectOptions::transient("passes", V5),
+    ];
+    let mut workers = Vec::new();
+    for options in &sessions {
+        let mut worker = Bulk::connect(cluster.mqtt(1), options).await;
+        for number in 0..GROUPS {
+            let filter = format!("$share/g/a/{number}/{}", "x".repeat(50_000));
+            worker.subscribe(&[filter], Qos::AtLeastOnce).await;
+        }
+        workers.push(worker);
+    }
+    let denied = [rule("all", "deny", "a/#"), rule("all", "allow", "#")];
+    for (rules, prefix) in [(&denied[..], "$SYS/suspended/"), (&[], "$share/")] {
+        store_rules(admin, rules).await;
+        for options in &sessions {
+            let route = format!("/sessions/{}/subscriptions", options.client_id);
+            wait_until(prefix, READY_WITHIN, async || {
+                let (_, page) = call(admin, ("GET", &route), &Value::Null).await;
+                let all = page["subscriptions"].as_array().unwrap();
+                let has_prefix = |it: &Value| it["filter"].as_str().unwrap().starts_with(prefix);
+                all.len() == GROUPS && all.iter().all(has_prefix)
+            })
+            .await;
+        }
+    }
 }
 
 #[tokio::test]

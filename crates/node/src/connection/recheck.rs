@@ -17,6 +17,7 @@ use crate::access::principal::Evidence;
 use crate::access::will_author::WillAuthor;
 use crate::connection::Connection;
 use crate::connection::end::End;
+use crate::connection::subscribe::filter_bytes;
 use crate::metrics::causes::CloseCause;
 
 impl Connection {
@@ -100,7 +101,8 @@ impl Connection {
     /// subscriptions are suspended while they are denied. If the client's rights are limited, the
     /// topic of every later delivery is checked: queued messages outlive their subscriptions, so the
     /// current subscriptions do not show what is queued.
-    pub(super) fn recheck_subscriptions(&mut self) {
+    fn recheck_subscriptions(&mut self) {
+        self.subscriptions.is_recheck_unfinished = false;
         let all = self
             .local
             .registry
@@ -121,11 +123,21 @@ impl Connection {
         self.recheck(&all.collect::<Vec<_>>());
     }
 
-    /// Rechecks some of the session's subscriptions, as [`Self::recheck_subscriptions`] does.
+    /// Replaces the next subscriptions of an unfinished recheck, once there is room for them.
+    pub(super) fn continue_recheck(&mut self) {
+        let subscriptions = &self.subscriptions;
+        if subscriptions.is_recheck_unfinished && subscriptions.replacement_bytes_left() > 0 {
+            self.recheck_subscriptions();
+        }
+    }
+
+    /// Rechecks some of the session's subscriptions, as [`Self::recheck_subscriptions`] does. It replaces no
+    /// more at once than a client could. Meanwhile, the connection declines the jobs that are denied.
     pub(super) fn recheck(&mut self, subscriptions: &[(TopicFilter, Subscription)]) {
         let rights = &self.client.rights;
         self.client.filters_deliveries = rights.are_limited();
         let (mut added, mut ended) = (Vec::new(), BTreeSet::new());
+        let mut bytes_left = self.subscriptions.replacement_bytes_left();
         for (filter, subscription) in subscriptions {
             let is_denied =
                 |shared| rights.grant(shared, subscription.options.qos) == Grant::Denied;
@@ -135,10 +147,18 @@ impl Connection {
                 Some(shared) if !is_denied(shared) => original.clone(),
                 None | Some(_) => continue,
             };
-            if !self.subscriptions.is_ending(filter) {
-                ended.insert(filter.clone());
-                added.extend(replacement.map(|filter| (filter, subscription.clone())));
+            if self.subscriptions.is_ending(filter) {
+                continue;
             }
+            if bytes_left == 0 {
+                self.subscriptions.is_recheck_unfinished = true;
+                // A transient session gets no response that would wake the connection.
+                self.mailbox.announce();
+                break;
+            }
+            bytes_left = bytes_left.saturating_sub(filter_bytes(filter));
+            ended.insert(filter.clone());
+            added.extend(replacement.map(|filter| (filter, subscription.clone())));
         }
         if ended.is_empty() {
             return;

@@ -32,8 +32,8 @@ mod created;
 mod pending;
 mod unsubscribe;
 
-pub(super) use pending::PendingSubscriptions;
-use pending::{Pending, filter_bytes};
+use pending::Pending;
+pub(super) use pending::{PendingSubscriptions, filter_bytes};
 
 /// How many more filters than `mqtt.subscriptions_max` may wait for their retained messages. A read
 /// outlasts its subscription, and each SUBSCRIBE adds another.

@@ -14,7 +14,7 @@ const PENDING_BYTES_MAX: usize = 1024 * 1024;
 const FILTER_OVERHEAD_BYTES: usize = 512;
 
 /// Returns what a filter costs while its request is in progress.
-pub(super) fn filter_bytes(filter: &TopicFilter) -> usize {
+pub(crate) fn filter_bytes(filter: &TopicFilter) -> usize {
     filter.as_str().len().saturating_add(FILTER_OVERHEAD_BYTES)
 }
 
@@ -26,6 +26,8 @@ pub(crate) struct PendingSubscriptions {
     /// while memory or disk space is short.
     pub(in crate::connection) discarded: usize,
     pub(in crate::connection) slot: SubscribeSlot,
+    /// Whether more shared subscriptions must be suspended or resumed than could be in progress at once.
+    pub(in crate::connection) is_recheck_unfinished: bool,
 }
 
 #[derive(Debug)]
@@ -72,7 +74,26 @@ impl PendingSubscriptions {
     /// Returns whether the next SUBSCRIBE or UNSUBSCRIBE must wait for these. A SUBSCRIBE counts until its
     /// SUBACK, and not while its retained messages are read.
     pub(crate) fn is_full(&self) -> bool {
-        self.pending.len() >= PENDING_MAX || self.bytes() >= PENDING_BYTES_MAX
+        self.pending.len() >= PENDING_MAX
+            || self.bytes() >= PENDING_BYTES_MAX
+            || self.is_recheck_unfinished
+    }
+
+    /// Returns how many more bytes of filters the broker may replace on its own initiative. Only commits
+    /// free them, never the client.
+    pub(crate) fn replacement_bytes_left(&self) -> usize {
+        let mut left = PENDING_BYTES_MAX;
+        for pending in self.pending.values() {
+            if let Pending::Unsubscribe {
+                packet_id: None,
+                bytes,
+                ..
+            } = pending
+            {
+                left = left.saturating_sub(*bytes);
+            }
+        }
+        left
     }
 
     /// Returns the memory of the filters in progress.
