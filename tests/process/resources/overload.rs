@@ -249,6 +249,11 @@ async fn what_does_not_grow_the_state_is_admitted() {
         cleaned.send_unsubscribe("queued").await;
         let is_unsuback = |packet: &Packet| matches!(packet, Packet::Unsuback(_));
         cleaned.recv_until("UNSUBACK", is_unsuback).await;
+        // Otherwise a loop of both packets would add retained reads without end.
+        assert_eq!(
+            subscribe(&mut cleaned, "more").await,
+            ReasonCode::QuotaExceeded
+        );
 
         let transient = ConnectOptions::transient(consumer(V311).client_id, V311);
         let mut transient = connect(&cluster, &transient).await;

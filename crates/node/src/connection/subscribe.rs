@@ -188,9 +188,10 @@ impl Connection {
             usize::try_from(max).unwrap_or(usize::MAX)
         };
         let left = max.saturating_sub(known);
+        let restored = known.max(self.subscriptions.restored_in_shortage);
         SubscriptionQuota {
             left,
-            repeatable: self.subscriptions.discarded.saturating_sub(known),
+            repeatable: self.subscriptions.discarded.saturating_sub(restored),
             is_scarce: requested > left,
             reads_left: max
                 .saturating_add(EXTRA_WAITING_FILTERS_MAX)
@@ -226,7 +227,6 @@ impl Connection {
         if !self.may_subscribe(filter, wanted.options.qos.min(config.max_qos)) {
             return ReasonCode::NotAuthorized;
         }
-        let config = &self.broker.config.mqtt;
         if !self.has_resources_for(filter, quota) {
             return self.reject_filter(filter, NO_RESOURCES);
         }
@@ -240,7 +240,7 @@ impl Connection {
         }
         quota.reads_left -= reads;
         // Never refused for its QoS [MQTT-3.2.2-10].
-        match wanted.options.qos.min(config.max_qos) {
+        match wanted.options.qos.min(self.broker.config.mqtt.max_qos) {
             Qos::AtMostOnce => ReasonCode::Success,
             Qos::AtLeastOnce => ReasonCode::GrantedQos1,
             Qos::ExactlyOnce => ReasonCode::GrantedQos2,
@@ -269,7 +269,7 @@ impl Connection {
 
     /// Returns whether memory and disk space allow a subscription. One that the session has or had
     /// does not grow the state, and the configuration bounds those of a bridge.
-    fn has_resources_for(&self, filter: &TopicFilter, quota: &mut SubscriptionQuota) -> bool {
+    fn has_resources_for(&mut self, filter: &TopicFilter, quota: &mut SubscriptionQuota) -> bool {
         let kind = match &self.session_store {
             SessionStore::Hosted(_) => SessionKind::Hosted,
             SessionStore::Transient(_) => SessionKind::Transient,
@@ -290,6 +290,7 @@ impl Connection {
             return false;
         };
         quota.repeatable = repeatable;
+        self.subscriptions.restored_in_shortage += 1;
         true
     }
 

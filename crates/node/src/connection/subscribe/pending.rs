@@ -25,6 +25,9 @@ pub(crate) struct PendingSubscriptions {
     /// The number of subscriptions that Clean Start discarded. The session may have that many even
     /// while memory or disk space is short.
     pub(in crate::connection) discarded: usize,
+    /// How many filters were accepted only for that reason. An UNSUBSCRIBE does not lower the number, because
+    /// the retained read of the filter may still wait.
+    pub(super) restored_in_shortage: usize,
     pub(in crate::connection) slot: SubscribeSlot,
     /// Whether more shared subscriptions must be suspended or resumed than could be in progress at once.
     pub(in crate::connection) is_recheck_unfinished: bool,
