@@ -105,9 +105,15 @@ fn filter_of(client: u8) -> &'static str {
     }
 }
 
-/// Replaces contents with references, which do not depend on the cache.
+/// Replaces contents with references, which do not depend on the cache. A content does not show the size
+/// that was charged for it, so the digests of the replicas compare that size instead.
 pub(super) fn by_reference(mut effects: Vec<Effect>) -> Vec<Effect> {
-    let strip = |body: &mut Body| *body = Body::Stored(body.reference());
+    let strip = |body: &mut Body| {
+        *body = Body::Stored(session::BodyRef {
+            size_bytes: 0,
+            ..body.reference()
+        })
+    };
     for effect in &mut effects {
         match effect {
             Effect::Send { delivery, .. } => strip(&mut delivery.body),
