@@ -123,7 +123,7 @@ pub use order::OutboxMarks;
 pub use presence::PresenceEvent;
 pub use queries::{DueSession, QueueExtent};
 pub use retained_store::{RetainedLookup, RetainedPage};
-pub use sinks::{SINK_PREFIX, SinkQueue};
+pub use sinks::{SINK_PREFIX, SINK_TOKEN_PREFIX, SinkQueue};
 pub use steps::PendingWork;
 pub use tables::{ReadError, Tables, VisitRow};
 pub use tally::SessionTally;

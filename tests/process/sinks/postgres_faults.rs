@@ -175,6 +175,7 @@ async fn no_new_message_is_skipped_after_a_deleted_queue_or_two_restores() {
     for prefix in ["restored", "again"] {
         let cluster = Cluster::restored(name, options(), &backup).await;
         expect_written(&cluster, &database, prefix, 5).await;
+        assert!(wait_until_written(&cluster).await["lost_rows"].is_null());
     }
     assert_eq!(database.count("mqtt_messages").await, 70);
 }

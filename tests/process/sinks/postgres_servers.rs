@@ -80,7 +80,7 @@ async fn a_sink_ends_its_own_statements_on_a_server_that_does_not_show_them() {
 }
 
 /// Restarts a node while its statement hangs beside that of another program. Both use `application_name`,
-/// unless it is empty.
+/// or the default name of the sink if it is empty.
 async fn end_own_statement(name: &'static str, setup: &str, application_name: &str) {
     let database = Postgres::with_database().await;
     database.query(setup).await;
@@ -96,10 +96,10 @@ async fn end_own_statement(name: &'static str, setup: &str, application_name: &s
         IF nextval('calls') = 1 THEN PERFORM pg_sleep(600); END IF; RETURN NEW; END $$;
         CREATE TRIGGER hang BEFORE INSERT ON mqtt_messages FOR EACH ROW EXECUTE FUNCTION hang()";
     database.query(hang_once).await;
+    let sink_name = "SELECT application_name FROM pg_stat_activity WHERE usename = 'holdfast'";
+    let sink_name = database.query(sink_name).await.remove(0);
     let mut other_program = database.psql_as("holdfast", "SELECT pg_sleep(600)");
-    other_program
-        .env("PGAPPNAME", application_name)
-        .kill_on_drop(true);
+    other_program.env("PGAPPNAME", sink_name).kill_on_drop(true);
     let _running = other_program.spawn().unwrap();
     let sleeping = "pg_stat_activity WHERE wait_event = 'PgSleep'";
     wait_for_rows(&database, sleeping, 1).await;

@@ -56,14 +56,14 @@ impl Database {
             insert_rejects: tables.insert_rejects(),
             advance_checkpoint: tables.advance_checkpoint(),
         };
-        let checkpoint = in_time(sink, database.prepare(&tables)).await?;
+        let checkpoint = in_time(sink, database.prepare(keys, &tables)).await?;
         Ok((database, checkpoint))
     }
 
-    async fn prepare(&self, tables: &Tables) -> Result<Checkpoint, SinkError> {
+    async fn prepare(&self, keys: &PostgresSink, tables: &Tables) -> Result<Checkpoint, SinkError> {
         let client = &self.session.client;
         // Without the privilege, the sink waits for the lock instead.
-        let statements = sql::end_former_owners(&self.stream);
+        let statements = sql::end_former_owners(keys, &self.stream);
         client.batch_execute(&statements).await.ok();
         for (name, definition) in tables.definitions() {
             // Even IF NOT EXISTS requires the privilege to create a table.

@@ -101,6 +101,8 @@ impl Machine {
             record.unsaved_from = renewed.meta().next_position;
             record.session = Some(Box::new(renewed));
             record.is_restored = true;
+            // A sink starts a new stream, of which its destination has confirmed nothing.
+            record.confirmed = 0;
             record.is_changed = true;
             self.changes.insert(StateKey::Inbound(client_id.clone()));
             self.changes.insert(StateKey::Session(client_id));

@@ -11,6 +11,8 @@ use crate::model::state::StateKey;
 
 /// The client ID of a sink's queue is this prefix and its name.
 pub const SINK_PREFIX: &str = "$sink/";
+/// A sink's queue subscribes to this prefix and the token of its stream. No client may publish there.
+pub const SINK_TOKEN_PREFIX: &str = "$SYS/sink/";
 /// The owner of those sessions, which tells them from one that a client of an earlier release has left.
 const OWNER: &str = "$sink";
 
@@ -26,7 +28,7 @@ pub struct SinkQueue {
     /// The limits that apply, including those of all queues and the disk share.
     pub effective: SessionLimits,
     /// The last position that the owner has purged, because the destination had confirmed it. A
-    /// destination that is behind it has lost messages. Always 0 below cluster version 9.
+    /// destination that is behind it has lost messages. It is 0 in a new stream, and below cluster version 9.
     pub confirmed: u64,
 }
 
@@ -108,8 +110,13 @@ impl Machine {
         let limits = (sink.messages_max, sink.bytes_max);
         self.set_own_limits(client_id, limits, sink.session_expiry_interval_s);
         for (filter, _) in self.subscriptions_of(client_id).unwrap_or_default() {
-            if !sink.filters.contains(&filter) {
-                self.unsubscribe_queue(client_id, &filter, effects);
+            if sink.filters.contains(&filter) {
+                continue;
+            }
+            self.unsubscribe_queue(client_id, &filter, effects);
+            if filter.as_str().starts_with(SINK_TOKEN_PREFIX) {
+                // The destination has confirmed nothing of the new stream.
+                self.record_confirmed(client_id, 0);
             }
         }
         for filter in &sink.filters {

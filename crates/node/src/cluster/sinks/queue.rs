@@ -9,7 +9,9 @@ use std::time::Duration;
 use codec::{ClientId, TopicFilter};
 use raft_store::model::command::DeclareSink;
 use raft_store::storage::history::ClusterId;
-use raft_store::{Command, Epoch, Feature, Machine, Response, SINK_PREFIX, Shard, SinkQueue};
+use raft_store::{
+    Command, Epoch, Feature, Machine, Response, SINK_PREFIX, SINK_TOKEN_PREFIX, Shard, SinkQueue,
+};
 
 use crate::cluster::broker::Broker;
 use crate::cluster::proposal::{NoResponse, propose};
@@ -17,8 +19,6 @@ use crate::cluster::session_purge::{self, PurgeError};
 use crate::cluster::upgrade;
 use crate::config::SinkConfig;
 
-/// Followed by the token. No client may publish to such a topic.
-const TOKEN_PREFIX: &str = "$SYS/sink/";
 const NEVER_EXPIRES: u32 = u32::MAX;
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most sessions of sinks that are examined in each shard.
@@ -205,7 +205,7 @@ impl<'a> Queue<'a> {
         token: Option<&str>,
     ) -> DeclareSink {
         let token = token.map_or_else(|| format!("{:016x}", rand::random::<u64>()), str::to_owned);
-        let mark = TopicFilter::try_from(format!("{TOKEN_PREFIX}{token}").as_str());
+        let mark = TopicFilter::try_from(format!("{SINK_TOKEN_PREFIX}{token}").as_str());
         DeclareSink {
             client_id: self.client_id.clone(),
             expected,
@@ -228,12 +228,12 @@ impl<'a> Queue<'a> {
 
 fn token(queue: &SinkQueue) -> Option<&str> {
     let mark = queue.filters.iter().find(|filter| is_mark(filter))?;
-    mark.as_str().strip_prefix(TOKEN_PREFIX)
+    mark.as_str().strip_prefix(SINK_TOKEN_PREFIX)
 }
 
 /// Returns whether a filter stores the token.
 fn is_mark(filter: &TopicFilter) -> bool {
-    let token = filter.as_str().strip_prefix(TOKEN_PREFIX);
+    let token = filter.as_str().strip_prefix(SINK_TOKEN_PREFIX);
     token.is_some_and(|it| it.len() == 16 && it.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 

@@ -12,16 +12,21 @@ const COMMIT_DURABLY: &str = "set_config('synchronous_commit', \
 /// Returns the statements that end the unfinished work of earlier connections, which may hold the
 /// checkpoint of a stream.
 ///
-/// The [`mark`] identifies that work, because a pooler can give all programs one `application_name`. A server
-/// with `track_activities = off` shows no statements, so there the name must contain the stream. A user can
-/// see and end its sessions only as itself, not in a role that it assumes at login.
-pub(super) fn end_former_owners(stream: &str) -> String {
+/// The [`mark`] identifies that work. An `application_name` does not, because a pooler can pass it on to
+/// other programs. A server with `track_activities = off` shows no statements, so there a session must have
+/// the sink's name and also be writing to its checkpoints. A user can see and end its sessions only as
+/// itself, not in a role that it assumes at login.
+pub(super) fn end_former_owners(keys: &PostgresSink, stream: &str) -> String {
     let (mark, name) = (mark(stream), application_name(stream));
+    let table = keys.table.rsplit('.').next().unwrap_or_default();
     format!(
         "SET LOCAL ROLE NONE;
          SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-         WHERE usename = session_user AND pid <> pg_backend_pid() AND state <> 'idle'
-           AND (query LIKE '{mark}%' OR (state = 'disabled' AND application_name = '{name}'))"
+         WHERE usename = session_user AND state <> 'idle' AND (
+           query LIKE '{mark}%'
+           OR state = 'disabled' AND application_name = '{name}' AND pid IN (
+             SELECT pid FROM pg_locks JOIN pg_class ON pg_class.oid = relation
+             WHERE relname = '{table}_checkpoints' AND mode = 'RowExclusiveLock'))"
     )
 }
 

@@ -275,7 +275,12 @@ fn is_ca_for(certificate: &X509Certificate<'_>, cas_below: u32) -> bool {
         return false;
     };
     let cas_max = constraints.value.path_len_constraint.unwrap_or(u32::MAX);
-    constraints.value.ca && cas_below <= cas_max
+    let may_sign = match certificate.key_usage() {
+        Ok(Some(usage)) => usage.value.key_cert_sign(),
+        Ok(None) => true,
+        Err(_) => false,
+    };
+    constraints.value.ca && cas_below <= cas_max && may_sign
 }
 
 /// Returns whether the key of a certificate has signed a message, with one of the algorithms.

@@ -1,9 +1,11 @@
 //! The queue of a sink.
 
+use std::collections::BTreeMap;
+
 use session::QueueOverflow;
 
 use super::*;
-use crate::model::command::{DeclareSink, Refusal};
+use crate::model::command::{DeclareSink, Recover, Refusal};
 use crate::model::feature::Feature;
 use crate::model::paging::QueueLimits;
 
@@ -122,5 +124,35 @@ fn only_a_purge_by_the_owner_counts_as_confirmed() {
         tested.restart();
         let queue = tested.machine.sink_queue(&client(SINK)).unwrap();
         assert_eq!(queue.confirmed, expected, "{version} {is_owner}");
+    }
+}
+
+#[test]
+fn nothing_of_a_new_stream_is_confirmed() {
+    let confirmed = |tested: &Tested| tested.machine.sink_queue(&client(SINK)).unwrap().confirmed;
+    let recover = |tested: &mut Tested| {
+        tested.answer(&Command::Recover(Recover {
+            lanes: BTreeMap::new(),
+            members: BTreeMap::new(),
+            unix_s: 0,
+        }))
+    };
+    let renew = |tested: &mut Tested| {
+        let declared = epoch(tested);
+        declare(tested, declared, "$SYS/sink/2", u32::MAX)
+    };
+    for start_stream in [recover, renew] {
+        let mut tested = cluster(Feature::SinkConfirmations.version());
+        declare(&mut tested, None, "a", u32::MAX);
+        for _ in 0..3 {
+            tested.publish(message("a", "m", Qos::AtLeastOnce), None);
+        }
+        let declared = epoch(&tested);
+        purge(&mut tested, declared);
+        declare(&mut tested, declared, "$SYS/sink/1", u32::MAX);
+        assert_eq!(confirmed(&tested), 2);
+        assert_eq!(start_stream(&mut tested), Response::Done);
+        tested.restart();
+        assert_eq!(confirmed(&tested), 0);
     }
 }
