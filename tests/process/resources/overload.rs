@@ -239,6 +239,10 @@ async fn what_does_not_grow_the_state_is_admitted() {
 
         let mut cleaned = connect(&cluster, &consumer(V5).clean_start(true)).await;
         assert_eq!(
+            subscribe(&mut cleaned, &"x".repeat(257)).await,
+            ReasonCode::QuotaExceeded
+        );
+        assert_eq!(
             subscribe(&mut cleaned, "queued").await,
             ReasonCode::GrantedQos1
         );

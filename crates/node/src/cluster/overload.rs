@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::admission::Reserve;
-pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
+pub(crate) use self::admission::{Request, Resource, SessionKind, filter_weight, is_stored};
 use self::connect_queue::ConnectQueue;
 pub(crate) use self::connect_queue::Ticket;
 use self::level::{Level, Thresholds, Usage};

@@ -419,7 +419,7 @@ async fn begin(
     connection.client.access.mark_changed();
     connection.gate.ticket = arrival.ticket;
     connection.gate.former_wills = former_wills;
-    connection.subscriptions.discarded = discarded.unwrap_or(0);
+    connection.subscriptions.restorable = discarded.unwrap_or(0);
     Some(connection)
 }
 

@@ -16,7 +16,7 @@ use crate::access::acl::Grant;
 use crate::api::activity::RefusedAction;
 use crate::base::clock;
 use crate::base::warning_limit::WarningLimit;
-use crate::cluster::overload::{Request, SessionKind};
+use crate::cluster::overload::{Request, SessionKind, filter_weight};
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
@@ -42,8 +42,6 @@ const EXTRA_WAITING_FILTERS_MAX: usize = 10_000;
 /// The remaining subscription quota while one SUBSCRIBE is processed.
 struct SubscriptionQuota {
     left: usize,
-    /// How many new subscriptions only replace those that Clean Start discarded.
-    repeatable: usize,
     /// Whether the quota may be insufficient, so that existing subscriptions must be looked up.
     is_scarce: bool,
     /// How many more filters may wait for their retained messages.
@@ -188,10 +186,8 @@ impl Connection {
             usize::try_from(max).unwrap_or(usize::MAX)
         };
         let left = max.saturating_sub(known);
-        let restored = known.max(self.subscriptions.restored_in_shortage);
         SubscriptionQuota {
             left,
-            repeatable: self.subscriptions.discarded.saturating_sub(restored),
             is_scarce: requested > left,
             reads_left: max
                 .saturating_add(EXTRA_WAITING_FILTERS_MAX)
@@ -227,7 +223,7 @@ impl Connection {
         if !self.may_subscribe(filter, wanted.options.qos.min(config.max_qos)) {
             return ReasonCode::NotAuthorized;
         }
-        if !self.has_resources_for(filter, quota) {
+        if !self.has_resources_for(filter) {
             return self.reject_filter(filter, NO_RESOURCES);
         }
         let reads = usize::from(self.requests_retained(filter, wanted.options.retain_handling));
@@ -269,28 +265,30 @@ impl Connection {
 
     /// Returns whether memory and disk space allow a subscription. One that the session has or had
     /// does not grow the state, and the configuration bounds those of a bridge.
-    fn has_resources_for(&mut self, filter: &TopicFilter, quota: &mut SubscriptionQuota) -> bool {
+    fn has_resources_for(&mut self, filter: &TopicFilter) -> bool {
         let kind = match &self.session_store {
             SessionStore::Hosted(_) => SessionKind::Hosted,
             SessionStore::Transient(_) => SessionKind::Transient,
         };
-        let Some(resource) = self.broker.shortage(kind) else {
-            return true;
-        };
-        let exists = match &self.session_store {
-            SessionStore::Hosted(_) => self.broker.has_subscription(&self.client.client_id, filter),
-            SessionStore::Transient(session) => session.subscription(filter).is_some(),
-        };
-        // Each repetition would add a read that waits for the client.
-        if (exists && !self.retained.is_requested(filter)) || self.client.origin.is_bridge {
-            return true;
+        let (restorable, weight) = (self.subscriptions.restorable, filter_weight(filter));
+        let shortage = self.broker.shortage(kind);
+        if let Some(resource) = shortage.filter(|_| !self.client.origin.is_bridge) {
+            let exists = match &self.session_store {
+                SessionStore::Hosted(_) => {
+                    self.broker.has_subscription(&self.client.client_id, filter)
+                }
+                SessionStore::Transient(session) => session.subscription(filter).is_some(),
+            };
+            // Each repetition would add a read that waits for the client.
+            if self.retained.is_requested(filter) || (!exists && weight > restorable) {
+                resource.count_rejection(Request::Subscription);
+                return false;
+            }
+            if exists {
+                return true;
+            }
         }
-        let Some(repeatable) = quota.repeatable.checked_sub(1) else {
-            resource.count_rejection(Request::Subscription);
-            return false;
-        };
-        quota.repeatable = repeatable;
-        self.subscriptions.restored_in_shortage += 1;
+        self.subscriptions.restorable = restorable.saturating_sub(weight);
         true
     }
 

@@ -22,12 +22,9 @@ pub(crate) fn filter_bytes(filter: &TopicFilter) -> usize {
 #[derive(Debug, Default)]
 pub(crate) struct PendingSubscriptions {
     pub(super) pending: BTreeMap<u64, Pending>,
-    /// The number of subscriptions that Clean Start discarded. The session may have that many even
-    /// while memory or disk space is short.
-    pub(in crate::connection) discarded: usize,
-    /// How many filters were accepted only for that reason. An UNSUBSCRIBE does not lower the number, because
-    /// the retained read of the filter may still wait.
-    pub(super) restored_in_shortage: usize,
+    /// The `filter_weight` of the subscriptions that Clean Start discarded, less that of those that were added
+    /// since. The session may add that much even while memory or disk space is short.
+    pub(in crate::connection) restorable: usize,
     pub(in crate::connection) slot: SubscribeSlot,
     /// Whether more shared subscriptions must be suspended or resumed than could be in progress at once.
     pub(in crate::connection) is_recheck_unfinished: bool,
