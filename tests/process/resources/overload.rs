@@ -271,6 +271,28 @@ async fn what_does_not_grow_the_state_is_admitted() {
 }
 
 #[tokio::test]
+async fn subscriptions_that_were_discarded_before_a_shortage_are_not_restored_in_it() {
+    let name = "subscriptions_that_were_discarded_before_a_shortage_are_not_restored_in_it";
+    let mut cluster = Cluster::start(name, single_node()).await;
+    let mut client = connect(&cluster, &consumer(V5)).await;
+    client.subscribe("queued", Qos::AtLeastOnce).await;
+    client.disconnect().await;
+    let mut cleaned = connect(&cluster, &consumer(V5).clean_start(true)).await;
+
+    let lines = format!("{}\n{}", MEMORY.section, MEMORY.setting);
+    cluster.reconfigure(1, |text| text.replacen(MEMORY.section, &lines, 1));
+    cluster.hang_up(1);
+    wait_until("memory is low", IN_TIME, async || {
+        MEMORY.is_active(&cluster).await
+    })
+    .await;
+    assert_eq!(
+        subscribe(&mut cleaned, "queued").await,
+        ReasonCode::QuotaExceeded
+    );
+}
+
+#[tokio::test]
 async fn a_node_under_pressure_is_unready_only_while_a_peer_has_none() {
     let name = "a_node_under_pressure_is_unready_only_while_a_peer_has_none";
     let mut cluster = Cluster::start(name, options()).await;

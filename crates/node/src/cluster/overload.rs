@@ -53,6 +53,8 @@ pub(crate) struct Overload {
     thresholds: Mutex<Thresholds>,
     /// The current [`Level`], which every PUBLISH reads.
     level: AtomicU8,
+    /// How often memory has become low.
+    shortages: AtomicU64,
     /// The data in socket buffers that the cgroup is charged for.
     socket_buffer_bytes: AtomicU64,
     reserve: Reserve,
@@ -68,6 +70,7 @@ impl Overload {
             connects: ConnectQueue::new(connect_timeout / 2),
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
+            shortages: AtomicU64::new(0),
             socket_buffer_bytes: AtomicU64::new(0),
             reserve: Reserve::default(),
             has_many_fan_outs: AtomicBool::new(false),
@@ -129,6 +132,11 @@ impl Overload {
         self.level() >= Level::High
     }
 
+    /// Returns how often memory has become low.
+    pub(crate) fn memory_shortages(&self) -> u64 {
+        self.shortages.load(Ordering::Relaxed)
+    }
+
     fn level(&self) -> Level {
         Level::from_repr(self.level.load(Ordering::Relaxed))
     }
@@ -144,6 +152,9 @@ impl Overload {
         let used = charged.saturating_sub(unused);
         let previous = self.level();
         let level = thresholds.level(Usage { used, charged }, previous);
+        if previous == Level::Normal && level != Level::Normal {
+            self.shortages.fetch_add(1, Ordering::Relaxed);
+        }
         self.level.store(level as u8, Ordering::Relaxed);
         count::overload(Resource::Memory.label(), level >= Level::High);
         let high = thresholds.high;

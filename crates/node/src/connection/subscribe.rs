@@ -270,6 +270,9 @@ impl Connection {
             SessionStore::Hosted(_) => SessionKind::Hosted,
             SessionStore::Transient(_) => SessionKind::Transient,
         };
+        if self.subscriptions.memory_shortages != self.broker.overload.memory_shortages() {
+            self.subscriptions.restorable = 0;
+        }
         let (restorable, weight) = (self.subscriptions.restorable, filter_weight(filter));
         let shortage = self.broker.shortage(kind);
         if let Some(resource) = shortage.filter(|_| !self.client.origin.is_bridge) {

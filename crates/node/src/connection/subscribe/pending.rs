@@ -25,6 +25,9 @@ pub(crate) struct PendingSubscriptions {
     /// The `filter_weight` of the subscriptions that Clean Start discarded, less that of those that were added
     /// since. The session may add that much even while memory or disk space is short.
     pub(in crate::connection) restorable: usize,
+    /// How often memory had become low at CONNECT. The next time ends `restorable`, because other clients
+    /// have taken the memory that was freed.
+    pub(in crate::connection) memory_shortages: u64,
     pub(in crate::connection) slot: SubscribeSlot,
     /// Whether more shared subscriptions must be suspended or resumed than could be in progress at once.
     pub(in crate::connection) is_recheck_unfinished: bool,
