@@ -288,7 +288,7 @@ mod tests {
         );
         assert_eq!(kept(&before, &appended(allow(Who::All, "x"))), [false; 2]);
         assert_eq!(kept(&before, &before.rules()[..1]), [false, true]);
-        // The first rule ends `allow_if_empty` for everyone.
+        // Once the ACL has a rule, `allow_if_empty` no longer applies to any client.
         assert_eq!(kept(&empty, &[allow(user("x"), "x")]), [false; 2]);
     }
 
