@@ -471,6 +471,48 @@ fn parked_messages_take_at_most_half_of_the_window() {
     );
 }
 
+/// [MQTT-4.6.0-1]
+#[test]
+fn only_a_stored_copy_passes_a_parked_message() {
+    let mut tested = Tested::new(10);
+    tested.subscribe(1, ["new".to_owned()]);
+    tested.apply(Input::ReadStarted {
+        read: 1,
+        newest: vec![9],
+    });
+    let deliveries = [
+        (1, "new", None, false, ""),
+        (2, "old", Some(7), false, ""),
+        (3, "new", Some(9), true, "PUBLISH 3"),
+        // Neither this copy nor the QoS 0 value below may pass the older value of its topic.
+        (4, "old", Some(8), true, ""),
+    ];
+    for (number, topic, version, retain, outputs) in deliveries {
+        let input = Input::Assigned {
+            position: number.into(),
+            packet_id: id(number),
+            delivery: Delivery {
+                retain,
+                ..delivery(topic, Qos::AtLeastOnce, version)
+            },
+        };
+        assert_eq!(tested.apply(input), outputs, "{number}");
+    }
+    tested.world.extent = Extent {
+        first_unassigned: 5,
+        first_queued: 5,
+        end: 5,
+    };
+    assert_eq!(tested.live("old", Some(10), Qos::AtLeastOnce), "");
+    assert_eq!(
+        tested.apply(Input::ReadEnded {
+            read: 1,
+            has_found: true
+        }),
+        "PUBLISH 1, PUBLISH 2, PUBLISH 4, old=10"
+    );
+}
+
 /// Returns a message that is in the store of a shard.
 fn stored_message() -> Arc<StoredMessage> {
     let Body::Here(message) = delivery("t", Qos::AtLeastOnce, None).body else {

@@ -238,6 +238,11 @@ impl Run {
 
     fn check_replay(&mut self, replay: &mut Replay, first: usize, is_bounded: bool) {
         let received = self.client.received[first..].iter();
+        let live = Vec::from_iter(received.clone().filter(|it| !it.retain));
+        assert!(
+            live.is_sorted_by_key(|it| it.number),
+            "G2: the next connection would resend these in another order: {live:?}"
+        );
         let (old, new): (Vec<_>, Vec<_>) =
             received.partition(|it| replay.has_old && it.topic == OLD);
         let old = Vec::from_iter(old.iter().map(|it| it.number).filter(|it| *it < COPY));

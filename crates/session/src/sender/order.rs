@@ -193,6 +193,11 @@ impl RetainedOrder {
         (self.marks.len() < self.held.len()).then(|| now.plus(POLL_INTERVAL))
     }
 
+    /// Returns the [`key`] of the oldest held message's topic.
+    pub(super) fn oldest_held_topic(&self) -> Option<u64> {
+        Some(self.held.front()?.key)
+    }
+
     /// Returns the oldest held message if all positions below `first_unsent` suffice for its mark.
     pub(super) fn release(&mut self, first_unsent: u64) -> Option<Delivery> {
         self.marks.pop_front_if(|mark| *mark <= first_unsent)?;

@@ -8,6 +8,9 @@
 //! - Any other live message that arrives during the read is *early*, and waits until the retained
 //!   messages have been sent. One that has a packet ID is *parked*, within half of the window. At a
 //!   bound, or if the read stalls, all are released and interleave with the rest of the read.
+//!
+//! The next connection resends deliveries in the order of their positions. Only a stored copy therefore
+//! passes a parked delivery, and all others are parked behind it as *followers* (G2).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -15,6 +18,7 @@ use std::time::Duration;
 
 use codec::{Timestamp, TopicFilter, TopicName};
 
+use super::order::key;
 use super::{Assigned, Bound, Event, Live, Loss, Output, Sender, Step, bytes_of};
 use crate::delivery::{Delivery, StoredMessage};
 
@@ -32,8 +36,8 @@ pub(super) struct Replay {
     reads: Vec<Read>,
     /// Subscriptions that were removed or replaced, each with the newest read at that time.
     gone: Vec<(TopicFilter, u64)>,
-    /// The early messages that have a packet ID, each with its topic.
-    parked: Vec<(Assigned, TopicName)>,
+    /// The early messages that have a packet ID, and their followers.
+    parked: Vec<Parked>,
     early: Vec<Live>,
     early_bytes: usize,
     /// Whether the head of the queue waits for the barrier of a read.
@@ -46,6 +50,16 @@ pub(super) struct Replay {
     is_full: bool,
     /// The position at which each version and shard was sent with RETAIN.
     copies: BTreeMap<(u64, u16), u64>,
+}
+
+/// A delivery that waits with its packet ID.
+#[derive(Debug)]
+struct Parked {
+    assigned: Assigned,
+    /// The [`key`] of its topic.
+    topic: u64,
+    /// Whether it waits only because an earlier delivery does.
+    is_follower: bool,
 }
 
 #[derive(Debug)]
@@ -151,7 +165,12 @@ impl Replay {
     }
 
     pub(super) fn retain(&mut self, is_kept: impl Fn(&Assigned) -> bool) {
-        self.parked.retain(|(assigned, _)| is_kept(assigned));
+        self.parked.retain(|it| is_kept(&it.assigned));
+    }
+
+    /// Returns whether a follower has the topic with this [`key`]. No newer value may pass it (G13).
+    pub(super) fn has_follower(&self, topic: u64) -> bool {
+        (self.parked.iter()).any(|it| it.is_follower && it.topic == topic)
     }
 
     /// Records subscriptions that overlap the reads up to `read`. Returns false if there are too many.
@@ -350,7 +369,7 @@ impl Sender {
             .extend((!early.is_empty()).then_some(Output::Repeat(early)));
         self.replay.take_if(|it| it.reads.is_empty());
         if !parked.is_empty() {
-            self.requeue(parked.into_iter().map(|(assigned, _)| assigned));
+            self.requeue(parked.into_iter().map(|it| it.assigned));
         }
     }
 
@@ -404,10 +423,10 @@ impl Sender {
             &message.message.topic,
             next.delivery.retain && found.is_covered,
         );
-        let key = message
+        let copy = message
             .retained_version
             .map(|version| (version, step.facts.shard_of(topic)));
-        let is_sent = key.and_then(|key| replay.copies.get(&key)) >= Some(&found.read.from);
+        let is_sent = copy.and_then(|copy| replay.copies.get(&copy)) >= Some(&found.read.from);
         // With Retain As Published, live copies have RETAIN too.
         let was_found = || !is_sent && self.order.as_ref().is_some_and(|it| it.was_found(message));
         if (may_be_copy && (!found.keeps_retain || was_found()))
@@ -416,7 +435,7 @@ impl Sender {
             return Standing::Current;
         }
         // Only a stored copy may overtake a parked message on its topic (G4).
-        let is_on_topic = |(_, parked_topic): &(Assigned, TopicName)| parked_topic == topic;
+        let is_on_topic = |parked: &Parked| parked.topic == key(topic);
         match found
             .is_covered
             .then(|| drop_covered(message, is_sent, step))
@@ -435,11 +454,30 @@ impl Sender {
         self.replay.get_or_insert_default().is_undecided = true;
     }
 
+    /// Returns whether a delivery that waits for no read must follow those that do.
+    pub(super) fn follows_parked(&self, next: &Assigned, topic: &TopicName) -> bool {
+        let Some(replay) = self.replay.as_ref().filter(|it| !it.parked.is_empty()) else {
+            return false;
+        };
+        let may_be_stored_copy = next.delivery.retain && next.delivery.share.is_none();
+        !may_be_stored_copy || replay.has_follower(key(topic))
+    }
+
     /// Sets a delivery of a hosted session aside. The rest of the window remains for the read.
-    pub(super) fn park(&mut self, mut assigned: Assigned, topic: &TopicName, step: &mut Step<'_>) {
+    pub(super) fn park(
+        &mut self,
+        mut assigned: Assigned,
+        topic: &TopicName,
+        standing: &Standing,
+        step: &mut Step<'_>,
+    ) {
         assigned.delivery.body.unload();
         let parked = &mut self.replay.get_or_insert_default().parked;
-        parked.push((assigned, topic.detached()));
+        parked.push(Parked {
+            assigned,
+            topic: key(topic),
+            is_follower: matches!(standing, Standing::Current),
+        });
         if parked.len() > usize::from(self.window / 2) {
             self.interleave(step);
         }

@@ -9,7 +9,7 @@ use super::order::key;
 use super::{
     Acknowledgement, Assigned, Event, Loss, Output, Sender, Standing, Step, Transmission, bytes_of,
 };
-use crate::delivery::StoredMessage;
+use crate::delivery::{Delivery, StoredMessage};
 
 /// What shows that the shard has recorded a drop.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ impl Sender {
                 Some(next) => next.position,
                 None => step.facts.extent(self.assigned).first_unassigned,
             });
-            if let Some(held) = first_unsent.and_then(|first| self.order.as_mut()?.release(first)) {
+            if let Some(held) = first_unsent.and_then(|first| self.release_held(first)) {
                 bytes = bytes.saturating_sub(bytes_of(&held));
                 self.send_at_most_once(held, step);
             } else if !first_unsent.is_some_and(|first| self.finish_replays(first, step)) {
@@ -45,6 +45,20 @@ impl Sender {
                 bytes = bytes.saturating_sub(if step.out.len() > before { size } else { 0 });
             }
         }
+    }
+
+    /// Returns the oldest held QoS 0 message, if the deliveries that must precede it have been sent.
+    fn release_held(&mut self, first_unsent: u64) -> Option<Delivery> {
+        let order = self.order.as_mut()?;
+        let topic = order.oldest_held_topic()?;
+        if self
+            .replay
+            .as_ref()
+            .is_some_and(|it| it.has_follower(topic))
+        {
+            return None;
+        }
+        order.release(first_unsent)
     }
 
     fn pop_sendable(&mut self) -> Option<Assigned> {
@@ -92,7 +106,10 @@ impl Sender {
         };
         match standing {
             Standing::Dropped(loss) => self.discard(&next, topic, loss, step),
-            Standing::Early => self.park(next, topic, step),
+            Standing::Early => self.park(next, topic, &standing, step),
+            Standing::Current if self.follows_parked(&next, topic) => {
+                self.park(next, topic, &standing, step);
+            }
             Standing::Undecided => {
                 self.await_barrier();
                 return Some(next);
