@@ -142,6 +142,9 @@ impl Connection {
             Some(Blocked::Lease | Blocked::Subscribing) => {
                 input_bytes < INPUT_BYTES_UNPROCESSED_MAX
             }
+            // The next value would take the proposer's next batch, and delay the queued copies of the
+            // stored ones by a commit. A subscriber's reply to a live copy could then overtake them.
+            Some(Blocked::Retained) if !self.parked.is_empty() => false,
             // Until a packet waits, only a read shows whether the client is still there.
             Some(_) => input_bytes == 0,
         };
