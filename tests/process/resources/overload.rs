@@ -239,10 +239,6 @@ async fn what_does_not_grow_the_state_is_admitted() {
 
         let mut cleaned = connect(&cluster, &consumer(V5).clean_start(true)).await;
         assert_eq!(
-            subscribe(&mut cleaned, &"x".repeat(257)).await,
-            ReasonCode::QuotaExceeded
-        );
-        assert_eq!(
             subscribe(&mut cleaned, "queued").await,
             ReasonCode::GrantedQos1
         );
@@ -271,25 +267,31 @@ async fn what_does_not_grow_the_state_is_admitted() {
 }
 
 #[tokio::test]
-async fn subscriptions_that_were_discarded_before_a_shortage_are_not_restored_in_it() {
-    let name = "subscriptions_that_were_discarded_before_a_shortage_are_not_restored_in_it";
+async fn clean_start_cannot_replace_cheap_subscriptions_with_costly_ones_without_bound() {
+    const FILTERS: usize = 2_000;
+    let name = "clean_start_cannot_replace_cheap_subscriptions_with_costly_ones_without_bound";
     let mut cluster = Cluster::start(name, single_node()).await;
     let mut client = connect(&cluster, &consumer(V5)).await;
-    client.subscribe("queued", Qos::AtLeastOnce).await;
+    for number in 0..FILTERS {
+        client
+            .send_subscribe(&number.to_string(), Qos::AtLeastOnce)
+            .await;
+    }
+    for _ in 0..FILTERS {
+        client
+            .recv_until("SUBACK", |packet| matches!(packet, Packet::Suback(_)))
+            .await;
+    }
     client.disconnect().await;
-    let mut cleaned = connect(&cluster, &consumer(V5).clean_start(true)).await;
+    MEMORY.start(&mut cluster, 1).await;
 
-    let lines = format!("{}\n{}", MEMORY.section, MEMORY.setting);
-    cluster.reconfigure(1, |text| text.replacen(MEMORY.section, &lines, 1));
-    cluster.hang_up(1);
-    wait_until("memory is low", IN_TIME, async || {
-        MEMORY.is_active(&cluster).await
-    })
-    .await;
-    assert_eq!(
-        subscribe(&mut cleaned, "queued").await,
-        ReasonCode::QuotaExceeded
-    );
+    let mut cleaned = connect(&cluster, &consumer(V5).clean_start(true)).await;
+    let costly = |number: usize| format!("$share/g/{number}{}", "x".repeat(60_000));
+    let mut granted = 0;
+    while subscribe(&mut cleaned, &costly(granted)).await == ReasonCode::GrantedQos1 {
+        granted += 1;
+    }
+    assert!((1..FILTERS).contains(&granted), "{granted} were granted");
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::admission::Reserve;
-pub(crate) use self::admission::{Request, Resource, SessionKind, filter_weight, is_stored};
+pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 use self::connect_queue::ConnectQueue;
 pub(crate) use self::connect_queue::Ticket;
 use self::level::{Level, Thresholds, Usage};
@@ -53,8 +53,8 @@ pub(crate) struct Overload {
     thresholds: Mutex<Thresholds>,
     /// The current [`Level`], which every PUBLISH reads.
     level: AtomicU8,
-    /// How often memory has become low.
-    shortages: AtomicU64,
+    /// Whether memory allows clients to restore the subscriptions that Clean Start discarded.
+    admits_restoring: AtomicBool,
     /// The data in socket buffers that the cgroup is charged for.
     socket_buffer_bytes: AtomicU64,
     reserve: Reserve,
@@ -70,7 +70,7 @@ impl Overload {
             connects: ConnectQueue::new(connect_timeout / 2),
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
-            shortages: AtomicU64::new(0),
+            admits_restoring: AtomicBool::new(true),
             socket_buffer_bytes: AtomicU64::new(0),
             reserve: Reserve::default(),
             has_many_fan_outs: AtomicBool::new(false),
@@ -132,9 +132,8 @@ impl Overload {
         self.level() >= Level::High
     }
 
-    /// Returns how often memory has become low.
-    pub(crate) fn memory_shortages(&self) -> u64 {
-        self.shortages.load(Ordering::Relaxed)
+    fn admits_restoring(&self) -> bool {
+        self.admits_restoring.load(Ordering::Relaxed)
     }
 
     fn level(&self) -> Level {
@@ -152,9 +151,8 @@ impl Overload {
         let used = charged.saturating_sub(unused);
         let previous = self.level();
         let level = thresholds.level(Usage { used, charged }, previous);
-        if previous == Level::Normal && level != Level::Normal {
-            self.shortages.fetch_add(1, Ordering::Relaxed);
-        }
+        self.admits_restoring
+            .store(level.admits_restoring(used), Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
         count::overload(Resource::Memory.label(), level >= Level::High);
         let high = thresholds.high;

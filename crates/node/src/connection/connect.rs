@@ -420,7 +420,6 @@ async fn begin(
     connection.gate.ticket = arrival.ticket;
     connection.gate.former_wills = former_wills;
     connection.subscriptions.restorable = discarded.unwrap_or(0);
-    connection.subscriptions.memory_shortages = connection.broker.overload.memory_shortages();
     Some(connection)
 }
 

@@ -16,7 +16,7 @@ use crate::access::acl::Grant;
 use crate::api::activity::RefusedAction;
 use crate::base::clock;
 use crate::base::warning_limit::WarningLimit;
-use crate::cluster::overload::{Request, SessionKind, filter_weight};
+use crate::cluster::overload::{Request, SessionKind};
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
 use crate::connection::end::End;
@@ -263,17 +263,14 @@ impl Connection {
         self.reject_filter(filter, cause)
     }
 
-    /// Returns whether memory and disk space allow a subscription. One that the session has or had
+    /// Returns whether memory and disk space allow a subscription. One that the session has
     /// does not grow the state, and the configuration bounds those of a bridge.
     fn has_resources_for(&mut self, filter: &TopicFilter) -> bool {
         let kind = match &self.session_store {
             SessionStore::Hosted(_) => SessionKind::Hosted,
             SessionStore::Transient(_) => SessionKind::Transient,
         };
-        if self.subscriptions.memory_shortages != self.broker.overload.memory_shortages() {
-            self.subscriptions.restorable = 0;
-        }
-        let (restorable, weight) = (self.subscriptions.restorable, filter_weight(filter));
+        let restorable = self.subscriptions.restorable;
         let shortage = self.broker.shortage(kind);
         if let Some(resource) = shortage.filter(|_| !self.client.origin.is_bridge) {
             let exists = match &self.session_store {
@@ -282,8 +279,9 @@ impl Connection {
                 }
                 SessionStore::Transient(session) => session.subscription(filter).is_some(),
             };
+            let is_restored = restorable > 0 && self.broker.admits_restoring(kind);
             // Each repetition would add a read that waits for the client.
-            if self.retained.is_requested(filter) || (!exists && weight > restorable) {
+            if self.retained.is_requested(filter) || !(exists || is_restored) {
                 resource.count_rejection(Request::Subscription);
                 return false;
             }
@@ -291,7 +289,7 @@ impl Connection {
                 return true;
             }
         }
-        self.subscriptions.restorable = restorable.saturating_sub(weight);
+        self.subscriptions.restorable = restorable.saturating_sub(1);
         true
     }
 

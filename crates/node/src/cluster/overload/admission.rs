@@ -23,13 +23,6 @@ const RESERVE_MAX: usize = 256;
 const RESERVE_CHECKS_MAX: usize = 16;
 /// The subscriptions that a transient session is assumed to have. Only its node knows the number.
 const TRANSIENT_SUBSCRIPTIONS: usize = 16;
-/// A filter counts as one subscription for each started block of this size.
-const FILTER_BLOCK_BYTES: usize = 256;
-
-/// Returns how many subscriptions a filter counts as, when a client restores those that Clean Start discarded.
-pub(crate) fn filter_weight(filter: &TopicFilter) -> usize {
-    filter.as_str().len().div_ceil(FILTER_BLOCK_BYTES)
-}
 
 /// From each size of a shard's pending fan-outs on, messages with more subscribers than this are
 /// rejected. A publisher that does not wait for acknowledgements would otherwise reach the size at
@@ -254,15 +247,10 @@ impl Broker {
         })
     }
 
-    /// Returns the total [`filter_weight`] of the subscriptions that Clean Start would discard; `None` if the
-    /// client has no session.
-    pub(crate) fn weight_to_discard(&self, client_id: &ClientId) -> Option<usize> {
-        self.query(self.shard_of(client_id), |machine| {
-            let Some(hosted) = machine.subscriptions_of(client_id) else {
-                return machine.knows(client_id).then_some(TRANSIENT_SUBSCRIPTIONS);
-            };
-            Some(hosted.iter().map(|(filter, _)| filter_weight(filter)).sum())
-        })
+    /// Returns whether a session of this kind may restore subscriptions that Clean Start discarded.
+    pub(crate) fn admits_restoring(&self, kind: SessionKind) -> bool {
+        let lacks_disk = kind == SessionKind::Hosted && self.disk.is_exhausted();
+        self.overload.admits_restoring() && !lacks_disk
     }
 
     /// Returns whether a shard stores a session with this client ID.

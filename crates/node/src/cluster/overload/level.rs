@@ -9,6 +9,9 @@ const HIGH_PERCENT: u64 = 88;
 const CRITICAL_PERCENT: u64 = 90;
 /// The charged percentage of the available memory at which [`Level::Exhausted`] starts.
 const EXHAUSTED_PERCENT: u64 = 92;
+/// Subscriptions may be restored up to this usage, however low `limits.memory_high` is. Even an idle
+/// node is at [`Level::Critical`] under a very low limit, and its clients could never subscribe again.
+const RESTORING_BYTES_MIN: u64 = 96 << 20;
 
 /// How short memory is. Each level also rejects what the lower ones reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +27,16 @@ pub(super) enum Level {
 }
 
 impl Level {
+    /// Returns whether clients may restore the subscriptions that Clean Start discarded. The new filters
+    /// may cost more than the old ones, so only the memory in use can bound them.
+    pub(super) fn admits_restoring(self, used: u64) -> bool {
+        match self {
+            Self::Normal | Self::High => true,
+            Self::Critical => used < RESTORING_BYTES_MIN,
+            Self::Exhausted => false,
+        }
+    }
+
     /// Returns the level with this discriminant.
     pub(super) fn from_repr(repr: u8) -> Self {
         match repr {
@@ -122,6 +135,14 @@ mod tests {
         ];
         let samples = samples.map(|(used, level)| (used, used, level));
         assert_levels(Some(1_000), &samples);
+    }
+
+    #[test]
+    fn subscriptions_are_restored_until_memory_is_critical() {
+        assert!(High.admits_restoring(u64::MAX));
+        assert!(Critical.admits_restoring(RESTORING_BYTES_MIN - 1));
+        assert!(!Critical.admits_restoring(RESTORING_BYTES_MIN));
+        assert!(!Exhausted.admits_restoring(0));
     }
 
     #[test]

@@ -111,13 +111,12 @@ pub(super) fn reserve(
     broker.admit_to_reserve(&client_id, connect.clean_start, mailbox)
 }
 
-/// Returns the weight of the subscriptions of the session that the CONNECT discards, if it discards
-/// one.
+/// Returns the number of subscriptions of the session that the CONNECT discards, if it discards one.
 pub(super) fn discarded(broker: &Broker, connect: &Connect, client_id: &ClientId) -> Option<usize> {
     if !connect.clean_start {
         return None;
     }
-    broker.weight_to_discard(client_id)
+    broker.subscriptions_to_discard(client_id)
 }
 
 /// Completes if the client closes the connection without having sent anything after CONNECT. A

@@ -22,12 +22,9 @@ pub(crate) fn filter_bytes(filter: &TopicFilter) -> usize {
 #[derive(Debug, Default)]
 pub(crate) struct PendingSubscriptions {
     pub(super) pending: BTreeMap<u64, Pending>,
-    /// The `filter_weight` of the subscriptions that Clean Start discarded, less that of those that were added
-    /// since. The session may add that much even while memory or disk space is short.
+    /// The number of subscriptions that Clean Start discarded, less those that were added since. The session
+    /// may add that many in a shortage of memory or disk space, until the shortage is severe.
     pub(in crate::connection) restorable: usize,
-    /// How often memory had become low at CONNECT. The next time ends `restorable`, because other clients
-    /// have taken the memory that was freed.
-    pub(in crate::connection) memory_shortages: u64,
     pub(in crate::connection) slot: SubscribeSlot,
     /// Whether more shared subscriptions must be suspended or resumed than could be in progress at once.
     pub(in crate::connection) is_recheck_unfinished: bool,
