@@ -2132,7 +2132,7 @@ paths:
                   maximum: 9007199254740991
                 dead_letter_topic:
                   type: [string, 'null']
-                  description: The topic for messages that keep failing, or that no member may receive. The group's filter must not match it. Requires cluster version 8.
+                  description: The topic for messages that keep failing, or that no member may receive. The group's filter must not match it.
                   pattern: ^dead-[a-z]{1,8}$
                 max_deliveries:
                   type: [integer, 'null']
@@ -2940,7 +2940,7 @@ components:
                 description: A password hash in the format of the password file.
                 type: string
               generate:
-                description: Generate a secret, and return it in the response. Requires cluster version 6.
+                description: Generate a secret, and return it in the response.
                 type: boolean
               groups:
                 description: If omitted, an existing user keeps its groups.
@@ -3029,7 +3029,7 @@ components:
         hash:
           type: string
         generate:
-          description: Replace the password with a generated secret, and return it in the response. Requires cluster version 6.
+          description: Replace the password with a generated secret, and return it in the response.
           type: boolean
         groups:
           type: array
@@ -3320,7 +3320,7 @@ components:
           type: string
         cluster_id:
           type: [string, 'null']
-          description: A random ID that changes after a restore or recovery. Null until the upgrade from a release without cluster IDs is finalized.
+          description: A random ID that changes after a restore or recovery. Null until the data of a release without cluster IDs is migrated.
         history_conflicts:
           description: Peers whose data directory holds a different history than that of the responding node.
           type: array
@@ -4031,7 +4031,7 @@ components:
           type: boolean
         messages:
           type: integer
-          description: The messages of the group that it has not acknowledged. Below cluster version 8, it includes those of its other subscriptions.
+          description: The messages of the group that it has not acknowledged.
       required: [group, client_id, state, node, is_persistent, messages]
     Bridge:
       type: object

@@ -291,7 +291,8 @@ fn default_image(repository: &str, release: &str) -> Option<String> {
     Some(format!("registry.example.com/holdfast:{tag}"))
 }
 
-/// Starts from the release's own binary if `scripts/setup/previous_release.sh` has built it.
+/// Starts from the release's own binary if that allows a rolling upgrade, and
+/// `scripts/setup/previous_release.sh` has built it.
 async fn upgrade_from(name: &str, release: &str) {
     let repository = checkout("").display().to_string();
     let Some(old_image) = default_image(&repository, release) else {
@@ -300,7 +301,7 @@ async fn upgrade_from(name: &str, release: &str) {
     let find_cache = format!(". '{repository}/scripts/env.sh'; printf %s \"$HOLDFAST_CACHE\"");
     let cache = succeeded("env.sh", &run("bash".as_ref(), ["-c", &find_cache]));
     let previous = PathBuf::from(format!("{cache}/previous/{release}/holdfast"));
-    let previous = if previous.exists() {
+    let previous = if previous.exists() && release == "5d06295" {
         previous
     } else {
         binary()

@@ -186,6 +186,17 @@ impl Cluster {
     /// # Panics
     /// When a node can't be started or does not become ready.
     pub async fn start(name: &'static str, options: ClusterOptions) -> Self {
+        let founders = Vec::from_iter(1..=options.nodes.min(options.founders));
+        let mut cluster = Self::launch(name, options, &founders).await;
+        cluster.wait_ready().await;
+        cluster
+    }
+
+    /// Configures all nodes, and starts those in `started` without waiting for them.
+    ///
+    /// # Panics
+    /// When a node can't be started.
+    pub async fn launch(name: &'static str, options: ClusterOptions, started: &[NodeId]) -> Self {
         let permit = if options.shared {
             None
         } else {
@@ -224,10 +235,9 @@ impl Cluster {
         for id in &founders {
             cluster.list_peers(*id, &founders);
         }
-        for id in founders {
-            cluster.spawn(id);
+        for id in started {
+            cluster.spawn(*id);
         }
-        cluster.wait_ready().await;
         cluster
     }
 

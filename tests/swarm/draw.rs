@@ -18,17 +18,13 @@ const MIB: usize = 1 << 20;
 const SMALL_STREAM_BYTES: usize = 4 * MIB;
 const LENGTH_MIN: Duration = Duration::from_secs(6);
 /// The values that each lowered bound is drawn from; the last is above what a round reaches.
-const BOUNDS: [(&str, [usize; 3]); 12] = [
+const BOUNDS: [(&str, [usize; 3]); 8] = [
     ("outbox_bytes", [2_000, 200_000, 64 * MIB]),
-    ("lane_messages", [1, 5, 100]),
-    ("lane_bytes", [1_000, 100_000, 4 * MIB]),
     ("output_bytes", [1, 4_000, MIB / 4]),
     ("lookahead_acks", [1, 8, 128]),
     ("lookahead_messages", [3, 40, 2_048]),
     ("lookahead_bytes", [2_000, 100_000, 4 * MIB]),
     ("peer_queue_bytes", [2_000, 200_000, 16 * MIB]),
-    ("group_held_messages", [4, 60, 65_536]),
-    ("group_held_bytes", [4_000, 400_000, 16 * MIB]),
     ("replay_page_messages", [1, 5, 64]),
     ("broadcast_recipients", [1, 2, 256]),
 ];

@@ -305,7 +305,7 @@ impl BridgeTask {
         }
         let subscriber = Subscriber::new(subscriptions, &record.filters, remote.has_identifiers());
         Record::set_filters(&self.broker, &self.bridge, subscriber.filters()).await?;
-        let marks = record.marks(&self.broker, &self.bridge);
+        let marks = record.marks(&self.bridge);
         let forwarder = Forwarder::new(self.mappings(), marks.clone(), local.limits());
         Ok(Inbound {
             leg: Leg::new(self, local, forwarder, attempts.incoming.clone()),
@@ -328,7 +328,7 @@ impl BridgeTask {
         }
         // A remote broker that has lost the session may have lost its retained messages too.
         let is_remote_empty = !remote.link.connack.session_present;
-        let marks = record.marks(&self.broker, &self.bridge);
+        let marks = record.marks(&self.bridge);
         let mut resend = Resend::new(self, marks.clone(), attempts.failed_resends);
         let lacks_echoes = self.lacks_echoes(record);
         if lacks_echoes && !is_remote_empty {

@@ -27,6 +27,7 @@ pub(crate) mod member_changes;
 pub(crate) mod members;
 pub(crate) mod message_ages;
 pub(crate) mod message_expiry;
+pub(crate) mod migration;
 pub(crate) mod outbox;
 pub(crate) mod overload;
 pub(crate) mod partitions;

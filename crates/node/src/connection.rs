@@ -25,7 +25,6 @@ mod former_wills;
 mod inbox;
 mod intake;
 mod keep_alive;
-mod legacy;
 mod lifecycle;
 mod login;
 mod membership;
@@ -64,7 +63,6 @@ use crate::connection::client::Client;
 use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 use crate::connection::inbox::Inbox;
-use crate::connection::legacy::UnsettledShared;
 use crate::connection::lifecycle::Requests;
 use crate::connection::membership::Membership;
 use crate::connection::pending::{ParkedPublishes, PendingPublishes};
@@ -114,8 +112,6 @@ pub(crate) struct Connection {
     subscriptions: PendingSubscriptions,
     /// Retained messages being read for new subscriptions.
     retained: RetainedReads,
-    /// Shared subscription messages that the session has not yet settled.
-    unsettled_shared: UnsettledShared,
     /// The loans of shared subscriptions.
     membership: Option<Box<Membership>>,
     requests: Requests,
@@ -169,7 +165,6 @@ impl Connection {
             parked: ParkedPublishes::default(),
             subscriptions: PendingSubscriptions::default(),
             retained,
-            unsettled_shared: UnsettledShared::new(),
             membership: None,
             requests: Requests::default(),
             drain_state: DrainState::No,
@@ -232,7 +227,6 @@ impl Connection {
         }
         self.follow_drain(has_news.then(|| self.broker.drain.stage()));
         self.refresh_policy()?;
-        self.return_unsent_shared()?;
         self.take_mail()?;
         self.continue_recheck();
         self.take_packets()?;

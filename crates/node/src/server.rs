@@ -53,6 +53,7 @@ use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::members as membership;
 use crate::cluster::message_ages::MessageAges;
 use crate::cluster::message_expiry;
+use crate::cluster::migration::Migration;
 use crate::cluster::outbox;
 use crate::cluster::overload::{self, Overload};
 use crate::cluster::partitions::{self, Partitions};
@@ -227,17 +228,14 @@ impl Server {
             let dispatch = Arc::clone(&dispatch);
             Arc::new(move |shard, index, applied| dispatch.on_applied(shard, index, applied))
         };
-        let own = store.introduction().map_err(StartError::storage)?;
-        let is_founder = !own.has_voted && own.replica.is_first();
         let shards = Shards::start_in(store, on_applied).await;
         let shards = shards.map_err(StartError::storage)?;
         dispatch.set_shards(&shards);
         dispatch.set_members(initial_members(&shards, members).await);
         let connections = TaskTracker::new();
         let drain = Drain::new(config.shutdown.clone(), connections.clone());
-        let upgrade = Upgrade::new(is_founder);
         let sample = config.otlp.sample;
-        let broker = broker(config, shards, dispatch, health, tls, drain, upgrade);
+        let broker = broker(config, shards, dispatch, health, tls, drain);
         let mut server = Self {
             broker,
             tasks: JoinSet::new(),
@@ -390,9 +388,9 @@ impl Server {
                 self.broker.close_clients().await;
             }
         }
-        let serving = self.broker.serving();
+        let leased = self.broker.leased();
         self.tasks.shutdown().await;
-        if let Some(local) = serving.filter(|_| !self.broker.peers().is_empty()) {
+        if let Some(local) = leased.filter(|_| !self.broker.peers().is_empty()) {
             incarnations::retire(&self.broker, &local).await;
         }
         logging::stopping();
@@ -411,7 +409,6 @@ fn broker(
     health: Arc<Health>,
     tls: Arc<TlsStore>,
     drain: Drain,
-    upgrade: Upgrade,
 ) -> Arc<Broker> {
     let node = NodeId(config.node.id);
     let forwarder = Forwarder::new(Arc::clone(&shards));
@@ -460,7 +457,8 @@ fn broker(
         responsiveness: Responsiveness::default(),
         stalls: Stalls::default(),
         disk: Disk::default(),
-        upgrade,
+        upgrade: Upgrade::default(),
+        migration: Migration::default(),
         fatal_error: OnceLock::new(),
     })
 }

@@ -141,12 +141,12 @@ async fn own_while_serving(
 async fn own(broker: &Broker, sink: &SinkConfig, queue: &Queue<'_>, buffer: &Buffer<'_>) {
     loop {
         let declared = queue.declare(sink).await;
-        let history = broker.history().ok_or(QueueError::VersionTooLow);
+        let history = broker.history().ok_or(QueueError::NoQuorum);
         match declared.and_then(|declared| Ok((declared, history?.id))) {
             Ok((declared, cluster)) => {
                 broker
                     .sinks
-                    .clear_error(&sink.name, &QueueError::VersionTooLow.to_string());
+                    .clear_error(&sink.name, &QueueError::Occupied.to_string());
                 Writer::new(broker, sink, queue, buffer, declared, cluster)
                     .run()
                     .await

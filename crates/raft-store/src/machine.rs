@@ -237,6 +237,8 @@ struct SessionRecord {
     widening: Widening,
     /// See [`SinkQueue::confirmed`].
     confirmed: u64,
+    /// The queue of a migrated group has the room of this many further queues.
+    extra_queues: u32,
     /// Deliveries from this position on are unsaved, so those that complete before the next save
     /// are never written. `u64::MAX` for a new session until its first save, because the tables may
     /// still contain deliveries of the client's previous session.

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::PathBuf;
 use std::process::Stdio;
 
 use codec::{ProtocolVersion, ReasonCode};
 use serde_json::{Value, json};
-use testkit::{Cluster, ClusterOptions};
+use testkit::Cluster;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
@@ -156,31 +155,4 @@ async fn the_api_generates_secrets_but_never_for_a_chosen_password() {
     assert_eq!(response["secret"], Value::Null);
     log_in("a", &changed["secret"]).await;
     assert_eq!(checks(&cluster, 1, "hash").await, 1.0);
-}
-
-#[tokio::test]
-async fn generated_secrets_need_a_finalized_upgrade() {
-    let fixtures = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures"));
-    let options = ClusterOptions {
-        directories: Some(fixtures.join("f5c8e6f/3-stopped.tar.gz")),
-        ..ClusterOptions::sharded()
-    };
-    let cluster = Cluster::start("generated_secrets_need_a_finalized_upgrade", options).await;
-    let (admin, add) = (cluster.admin(1), ["users", "add", "meter", "--generate"]);
-    let url = format!("http://{admin}");
-    let early = run(&[&add[..], &["--url", &url]].concat()).await;
-    let expected = "a generated secret requires cluster version 6";
-    assert!(early.error.contains(expected), "{}", early.error);
-    assert_eq!(early.out, "");
-    let users = json!({ "users": [{ "name": "meter", "generate": true }] });
-    assert_eq!(call(admin, ("POST", "/users"), &users).await.0, 409);
-
-    ask(admin, &["upgrade", "finalize"]).await;
-    let secret = ask(admin, &add).await;
-    connected(
-        &cluster,
-        2,
-        &transient("m", V5, ("meter", secret.trim_end())),
-    )
-    .await;
 }

@@ -222,7 +222,7 @@ async fn an_upgrade_without_a_change_of_rules_delays_no_allowed_message() {
 
     // The rest of the backlog delays nothing, so it is kept.
     store_rules(cluster.admin(1), &[]).await;
-    expect(&mut device, "a/secret", 10..20).await;
+    expect(&mut device, "a/secret", 0..20).await;
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn a_backlog_that_was_never_allowed_gives_way_to_a_new_message() {
         return;
     };
     let mut device = connected(&cluster, 1, &options).await;
-    wait_withheld(&cluster, 1, 2.0).await;
+    wait_withheld(&cluster, 1, 300.0).await;
     publish(&mut publisher(&cluster).await, "a/open", 0..1).await;
     expect(&mut device, "a/open", 0..1).await;
 }

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use codec::{ProtocolVersion, Qos};
-use testkit::{Cluster, ClusterOptions, ConnectOptions, Outgoing, let_pass, wait_until};
+use testkit::{Cluster, ClusterOptions, Outgoing, let_pass, wait_until};
 
-use crate::harness::bulk::Bulk;
 use crate::harness::operator::command;
-use crate::harness::scene::{legacy, options, payloads, publish_all, publisher};
+use crate::harness::scene::{options, payloads, publish_all, publisher};
 use crate::mqtt::shared::{connect, member, session};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -86,13 +84,13 @@ async fn a_node_that_commits_nothing_reports_its_stalled_clients() {
 }
 
 #[tokio::test]
-async fn clients_that_wait_for_other_clients_leave_their_node_healthy() {
-    let name = "clients_that_wait_for_other_clients_leave_their_node_healthy";
+async fn clients_that_acknowledge_nothing_leave_their_node_healthy() {
+    let name = "clients_that_acknowledge_nothing_leave_their_node_healthy";
     let cluster = Cluster::start(
         name,
         ClusterOptions {
             nodes: 1,
-            ..legacy()
+            ..options()
         },
     )
     .await;
@@ -105,13 +103,10 @@ async fn clients_that_wait_for_other_clients_leave_their_node_healthy() {
     .await;
     let mut full = connect(&cluster, 1, &session(true, "full", V5).receive_maximum(1)).await;
     full.subscribe("jobs", Qos::AtLeastOnce).await;
-    let mut flood = Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient("flood", V5)).await;
-    let jobs = std::iter::repeat_n(Bytes::from(vec![b'x'; 500_000]), 40);
-    tokio::select! {
-        _ = flood.publish("jobs", 1, jobs) => panic!("never paused"),
-        // Longer than a connection may wait for the cluster.
-        () = let_pass(Duration::from_secs(14)) => {}
-    }
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    publish_all(&mut source, Qos::AtLeastOnce, "jobs", &payloads("n", 0..40)).await;
+    // Longer than a connection may wait for the cluster.
+    let_pass(Duration::from_secs(14)).await;
     assert_eq!(
         (
             stalled(&cluster, "in").await,

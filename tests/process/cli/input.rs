@@ -11,7 +11,7 @@ use crate::harness::access::Files;
 use crate::harness::exchange::Sent;
 use crate::harness::operator::command;
 use crate::harness::scene::{options, publisher, sharded};
-use crate::upgrade::rolling_upgrade::{PREVIOUS, Release, VERSION_5, VERSION_6};
+use crate::upgrade::rolling_upgrade::{PREVIOUS, Release, VERSION_5, VERSION_6, VERSION_7};
 
 #[tokio::test]
 async fn an_acl_topic_that_matches_nothing_gets_a_warning() {
@@ -143,9 +143,9 @@ async fn the_previous_cli_stores_a_backup() {
 
 #[tokio::test]
 #[ignore = "make test-upgrade RELEASES=all"]
-async fn older_clis_fail_to_back_up_and_leave_no_file() {
-    let name = "older_clis_fail_to_back_up_and_leave_no_file";
-    for release in [VERSION_5, VERSION_6] {
+async fn older_clis_store_a_backup_or_are_told_to_upgrade() {
+    let name = "older_clis_store_a_backup_or_are_told_to_upgrade";
+    for release in [VERSION_5, VERSION_6, VERSION_7] {
         use_released_cli(name, release).await;
     }
 }
@@ -189,8 +189,6 @@ async fn use_released_cli(name: &'static str, release: Release) {
     let (is_success, error) = run(&["backup", "create", file.to_str().unwrap()]).await;
     let reason = match release {
         VERSION_5 => "upgrade it",
-        // Its requests equal those of the next release, so the node cannot tell it to upgrade.
-        VERSION_6 => "unknown key kind",
         _ => {
             assert!(is_success && file.exists(), "{error}");
             assert!(last_success().await > 1.0);

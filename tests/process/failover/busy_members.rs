@@ -1,4 +1,4 @@
-//! Members with clean sessions have a backlog when the node that holds their messages ends (G10).
+//! Members with clean sessions have a backlog when the node of their publisher ends (G10).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use testkit::proxy::Mode;
 use testkit::{Client, Cluster, ClusterOptions, NodeId, Receiver, let_pass, wait_until};
 
 use crate::harness::operator::{balance_leaders, insist};
-use crate::harness::scene::{legacy, options, payloads, publish_all, publisher};
+use crate::harness::scene::{options, payloads, publish_all, publisher};
 use crate::mqtt::shared::{IN_TIME, good_member, got, member, session};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -71,7 +71,7 @@ async fn members_keep_their_backlogs(mut cluster: Cluster, qos: Qos, is_graceful
 #[tokio::test]
 async fn busy_members_keep_their_backlogs_when_the_publishers_node_stops() {
     let name = "busy_members_keep_their_backlogs_when_the_publishers_node_stops";
-    let cluster = Cluster::start(name, legacy()).await;
+    let cluster = Cluster::start(name, options()).await;
     members_keep_their_backlogs(cluster, Qos::AtLeastOnce, true).await;
 }
 
@@ -108,7 +108,7 @@ async fn expect_all_but(heir: &Receiver, jobs: &[String], sent: Option<&str>) {
 #[tokio::test]
 async fn a_member_that_leaves_after_the_publishers_node_passes_its_backlog_on() {
     let name = "a_member_that_leaves_after_the_publishers_node_passes_its_backlog_on";
-    let mut cluster = Cluster::start(name, legacy()).await;
+    let mut cluster = Cluster::start(name, options()).await;
     let mut leaving = busy_member(&cluster, 2).await;
     let jobs = payloads("n", 0..JOBS);
     publish(&cluster, Qos::ExactlyOnce, &jobs).await;
@@ -125,7 +125,7 @@ async fn a_member_that_leaves_after_the_publishers_node_passes_its_backlog_on() 
 async fn a_member_that_leaves_before_the_publishers_node_is_declared_down_passes_its_backlog_on() {
     let name =
         "a_member_that_leaves_before_the_publishers_node_is_declared_down_passes_its_backlog_on";
-    let mut cluster = Cluster::start(name, legacy()).await;
+    let mut cluster = Cluster::start(name, options()).await;
     balance_leaders(&cluster).await;
     insist(&cluster, HOLDER, "leader transfer --to 2").await;
     let leaving = busy_member(&cluster, 2).await;
@@ -142,7 +142,7 @@ async fn a_node_passes_the_backlog_of_its_member_on_before_it_stops() {
     let name = "a_node_passes_the_backlog_of_its_member_on_before_it_stops";
     let options = ClusterOptions {
         proxied: true,
-        ..legacy()
+        ..options()
     };
     let mut cluster = Cluster::start(name, options).await;
     insist(&cluster, HOLDER, "leader transfer --to 2").await;
@@ -158,42 +158,4 @@ async fn a_node_passes_the_backlog_of_its_member_on_before_it_stops() {
     while done.len() < jobs.len() {
         done.insert(heir.take_message().await.payload);
     }
-}
-
-/// Returns a member on node 2 with a backlog at QoS 2, the jobs that it was not sent, and its heir.
-async fn backlog_and_heir(cluster: &Cluster) -> (Client, Vec<String>, Receiver) {
-    insist(cluster, HOLDER, "leader transfer --to 3").await;
-    let mut leaving = busy_member(cluster, 2).await;
-    let mut jobs = payloads("n", 0..JOBS);
-    publish(cluster, Qos::ExactlyOnce, &jobs).await;
-    let sent = leaving.expect_publish().await;
-    jobs.retain(|job| *job != sent.payload);
-    let heir = good_member(cluster, &[3], session(false, "heir", V5), "jobs").await;
-    (leaving, jobs, heir)
-}
-
-#[tokio::test]
-async fn a_node_waits_for_a_backlog_that_is_being_returned_to_it_before_it_stops() {
-    let name = "a_node_waits_for_a_backlog_that_is_being_returned_to_it_before_it_stops";
-    let options = ClusterOptions {
-        proxied: true,
-        ..legacy()
-    };
-    let mut cluster = Cluster::start(name, options).await;
-    let (leaving, jobs, heir) = backlog_and_heir(&cluster).await;
-    cluster.set_mode(2, HOLDER, Mode::Delay(Duration::from_millis(400)));
-    leaving.abandon();
-    cluster.terminate_and_wait(HOLDER).await;
-    expect_all_but(&heir, &jobs, None).await;
-}
-
-#[tokio::test]
-async fn a_backlog_is_not_returned_to_a_node_that_has_drained() {
-    let name = "a_backlog_is_not_returned_to_a_node_that_has_drained";
-    let mut cluster = Cluster::start(name, legacy()).await;
-    let (leaving, jobs, heir) = backlog_and_heir(&cluster).await;
-    insist(&cluster, HOLDER, "drain").await;
-    cluster.suspend(HOLDER).await;
-    leaving.abandon();
-    expect_all_but(&heir, &jobs, None).await;
 }

@@ -33,14 +33,6 @@ pub(crate) fn sharded() -> ClusterOptions {
     ClusterOptions::sharded()
 }
 
-/// A cluster at version 7, as during an upgrade: it assigns shared messages instead of lending them.
-pub(crate) fn legacy() -> ClusterOptions {
-    ClusterOptions {
-        environment: &[("HOLDFAST_TEST_THRESHOLDS", "cluster_version=7")],
-        ..options()
-    }
-}
-
 /// For names: `v3` or `v5`.
 pub(crate) fn tag(version: ProtocolVersion) -> &'static str {
     match version {

@@ -12,7 +12,7 @@ use testkit::{
 
 use super::shared::{dropped, good_member, member, session};
 use crate::cli::commands::{ask, ask_json};
-use crate::harness::scene::{legacy, options, payloads, publish_all, publisher, sharded};
+use crate::harness::scene::{options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const GROUP: &str = "$share/group/jobs";
@@ -156,7 +156,14 @@ async fn the_backlog_of_a_stalled_clean_member_of_an_undeclared_group_moves_afte
     let name =
         "the_backlog_of_a_stalled_clean_member_of_an_undeclared_group_moves_after_the_timeout";
     let limits = "[mqtt]\nshared_ack_timeout = \"3s\"";
-    let cluster = Cluster::start(name, ClusterOptions { limits, ..legacy() }).await;
+    let cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            limits,
+            ..options()
+        },
+    )
+    .await;
     let _stalled = member(
         &cluster,
         2,
@@ -168,47 +175,6 @@ async fn the_backlog_of_a_stalled_clean_member_of_an_undeclared_group_moves_afte
     let healthy = good_member(&cluster, &[3], session(false, "healthy", V5), "jobs").await;
     wait_for_distinct(&[&healthy], 500).await;
     assert_eq!(received(&[&healthy]).len(), 500);
-}
-
-#[tokio::test]
-async fn large_messages_avoid_a_busy_member_before_they_fill_its_group() {
-    let name = "large_messages_avoid_a_busy_member_before_they_fill_its_group";
-    let cluster = Cluster::start(name, legacy()).await;
-    let mut busy = Vec::new();
-    for node in [2, 3] {
-        let options = session(false, &format!("busy-{node}"), V5).receive_maximum(1);
-        busy.push(member(&cluster, node, &options, "jobs").await);
-    }
-    let healthy = good_member(&cluster, &[3], session(false, "healthy", V5), "jobs").await;
-    let mut source = publisher(&cluster, 1, "source", V5).await;
-    for payload in large(60, 1_000_000) {
-        source.publish_qos1(1, "jobs", &payload).await;
-    }
-    wait_for_distinct(&[&healthy], 45).await;
-}
-
-#[tokio::test]
-async fn a_stalled_group_pauses_no_other_group() {
-    let cluster = Cluster::start("a_stalled_group_pauses_no_other_group", legacy()).await;
-    let _stalled = member(&cluster, 2, &session(false, "stalled", V5), "jobs").await;
-    let mut other = member(&cluster, 2, &session(false, "other", V5), "other").await;
-    let blocked = wait_until("the publisher is paused", IN_TIME, async || {
-        cluster
-            .metric(1, "holdfast_connections_blocked", ("reason", "shared"))
-            .await
-            > 0.5
-    });
-    let mut flood = publisher(&cluster, 1, "flood", V5).await;
-    let messages = large(400, 100_000);
-    tokio::select! {
-        () = publish_all(&mut flood, Qos::AtLeastOnce, "jobs", &messages) => panic!("never paused"),
-        _ = blocked => {}
-    }
-    let mut source = publisher(&cluster, 1, "source", V5).await;
-    for payload in payloads("n", 0..3) {
-        source.publish_qos1(1, "other", &payload).await;
-        assert_eq!(other.take_message().await.payload, payload);
-    }
 }
 
 #[tokio::test]

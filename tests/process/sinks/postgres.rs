@@ -15,7 +15,7 @@ use crate::cli::commands::ask;
 use crate::harness::access::connected;
 use crate::harness::exchange::{Sent, take};
 use crate::harness::operator::insist;
-use crate::harness::scene::{legacy, payloads, publisher};
+use crate::harness::scene::{payloads, publisher};
 
 /// Returns the contents of the manual's code blocks in one language.
 fn blocks(language: &str) -> Vec<&'static str> {
@@ -320,8 +320,8 @@ async fn a_sink_keeps_its_backlog_when_its_topics_change_and_expires_when_it_is_
 }
 
 #[tokio::test]
-async fn a_sink_waits_for_cluster_version_8_and_its_client_id_is_reserved() {
-    let name = "a_sink_waits_for_cluster_version_8_and_its_client_id_is_reserved";
+async fn the_client_id_of_a_sink_is_reserved() {
+    let name = "the_client_id_of_a_sink_is_reserved";
     let unused = Port::reserve();
     let sink = format!(
         "[[sink]]\nname = \"db\"\nurl = \"postgres://{}/iot\"\ntopics = [\"#\"]",
@@ -330,10 +330,9 @@ async fn a_sink_waits_for_cluster_version_8_and_its_client_id_is_reserved() {
     let options = ClusterOptions {
         nodes: 1,
         limits: sink.leak(),
-        ..legacy()
+        ..ClusterOptions::default()
     };
     let cluster = Cluster::start(name, options).await;
-    wait_for_error(&cluster, "upgrade finalize").await;
     let impostor = ConnectOptions::persistent("$sink/db", V5);
     let connack = Client::connect(cluster.mqtt(1), &impostor, cluster.history()).await;
     assert!(connack.is_err());

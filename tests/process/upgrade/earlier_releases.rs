@@ -17,9 +17,10 @@ use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos};
 use serde_json::Value;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Receiver, oracle, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Receiver, oracle};
 
 use self::managed::Remote;
+use super::migration::kill_during_migration;
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::access::{Files, connected, transient};
 use crate::harness::scene::{End, payloads, publish_all, publisher, sharded};
@@ -202,8 +203,9 @@ async fn verify_later_state(cluster: &Cluster, contents: Contents, source: Sourc
     }
 }
 
-/// Opens the data directories of each release, or writes new ones.
-async fn open_directories(name: &'static str, nodes: u16, end: End) {
+/// Opens the data directories of each release, or writes new ones. A random node is killed
+/// `kills` times during the migration.
+async fn open_directories(name: &'static str, nodes: u16, end: End, kills: usize) {
     let archive = format!("{nodes}-{end:?}.tar.gz").to_lowercase();
     if let Some(output) = output_directory() {
         return write_directories(name, nodes, end, &output.join(archive)).await;
@@ -215,15 +217,19 @@ async fn open_directories(name: &'static str, nodes: u16, end: End) {
             directories: Some(fixtures().join(release).join(&archive)),
             ..story_options(&files, nodes, &destinations.sections)
         };
-        let cluster = Cluster::start(name, options).await;
+        let mut cluster = Cluster::launch(name, options, &Vec::from_iter(1..=nodes)).await;
         cluster.history().note(format!("fixtures of {release}"));
+        for _ in 0..kills {
+            kill_during_migration(&mut cluster).await;
+        }
+        cluster.wait_ready().await;
         story::go_on(&cluster).await;
         if contents == Contents::User {
             let login = transient("kept", ProtocolVersion::V5, managed::UNPRIVILEGED);
             connected(&cluster, 1, &login).await;
         }
         destinations.verify(&cluster).await;
-        // Messages in transit must arrive at their own cluster version, and across a raise.
+        // Messages in transit must arrive at cluster version 8, and across a raise.
         if contents >= Contents::Groups && matches!(end, End::Killed) {
             ask(cluster.admin(1), &["upgrade", "finalize"]).await;
         }
@@ -241,29 +247,27 @@ async fn open_directories(name: &'static str, nodes: u16, end: End) {
     }
 }
 
-/// It will never show that it reads what a change of the members needs.
 #[tokio::test]
-async fn a_member_that_died_before_it_was_upgraded_can_be_removed() {
-    let name = "a_member_that_died_before_it_was_upgraded_can_be_removed";
-    let files = Files::new();
-    let options = ClusterOptions {
-        directories: Some(fixtures().join("5d46e09/3-killed.tar.gz")),
-        ..story_options(&files, 3, "")
-    };
-    let mut cluster = Cluster::start(name, options).await;
-    cluster.kill(3);
-    let admin = cluster.admin(1);
-    wait_until(
-        "node 3 is what the upgrade waits for",
-        IN_TIME,
-        async || {
-            let (_, about) = cluster.get(1, "/api/v1/cluster").await.unwrap_or_default();
-            about.contains("\"waits_for\":[3]")
-        },
-    )
-    .await;
-    ask(admin, &["upgrade", "finalize", "--force"]).await;
-    ask(admin, &["members", "remove", "3"]).await;
+async fn a_majority_of_old_directories_opens_without_the_third() {
+    let name = "a_majority_of_old_directories_opens_without_the_third";
+    for (release, returns) in [("5d46e09", false), ("f5c8e6f", true), ("a8921d5", false)] {
+        let files = Files::new();
+        let options = ClusterOptions {
+            directories: Some(fixtures().join(release).join("3-killed.tar.gz")),
+            ..story_options(&files, 3, "")
+        };
+        let mut cluster = Cluster::launch(name, options, &[1, 2]).await;
+        cluster.wait_ready().await;
+        let status = ask_json(cluster.admin(1), &["upgrade", "status"]).await;
+        assert_eq!(status["version"]["active"], 8, "{release}");
+        if returns {
+            // It has missed the entry with the cluster ID.
+            cluster.restart_all().await;
+            story::go_on(&cluster).await;
+        } else {
+            ask(cluster.admin(1), &["members", "remove", "3"]).await;
+        }
+    }
 }
 
 fn sleeper() -> ConnectOptions {
@@ -329,23 +333,31 @@ async fn the_backup_of_an_earlier_release_is_restored_whole() {
 #[tokio::test]
 async fn the_directory_of_one_node_that_was_stopped_opens_whole() {
     let name = "the_directory_of_one_node_that_was_stopped_opens_whole";
-    open_directories(name, 1, End::Stopped).await;
+    open_directories(name, 1, End::Stopped, 0).await;
 }
 
 #[tokio::test]
 async fn the_directory_of_one_node_that_was_killed_opens_whole() {
     let name = "the_directory_of_one_node_that_was_killed_opens_whole";
-    open_directories(name, 1, End::Killed).await;
+    open_directories(name, 1, End::Killed, 0).await;
 }
 
 #[tokio::test]
 async fn the_directories_of_three_nodes_that_were_stopped_open_whole() {
     let name = "the_directories_of_three_nodes_that_were_stopped_open_whole";
-    open_directories(name, 3, End::Stopped).await;
+    open_directories(name, 3, End::Stopped, 0).await;
 }
 
 #[tokio::test]
 async fn the_directories_of_three_nodes_that_were_killed_open_whole() {
     let name = "the_directories_of_three_nodes_that_were_killed_open_whole";
-    open_directories(name, 3, End::Killed).await;
+    open_directories(name, 3, End::Killed, 0).await;
+}
+
+#[tokio::test]
+async fn old_directories_open_whole_although_nodes_are_killed_during_the_migration() {
+    let name = "old_directories_open_whole_although_nodes_are_killed_during_the_migration";
+    if output_directory().is_none() {
+        open_directories(name, 3, End::Stopped, 2).await;
+    }
 }

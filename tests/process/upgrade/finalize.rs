@@ -29,59 +29,14 @@ async fn status(cluster: &Cluster, node: NodeId) -> Value {
     ask_json(cluster.admin(node), &["upgrade", "status"]).await
 }
 
-const NEED_VERSION_5: [&[&str]; 4] = [
-    &["trace", "start", "--client", "c"],
-    &["compare"],
-    &["rules", "add", "--who", "all", "--allow", "publish", "#"],
-    &["members", "add", "9@127.0.0.1:1"],
-];
-
 #[tokio::test]
-async fn commands_that_need_a_newer_version_refuse_until_the_upgrade_is_finalized() {
-    let name = "commands_that_need_a_newer_version_refuse_until_the_upgrade_is_finalized";
-    let mut cluster = upgraded_from(name, "5d46e09").await;
-    for command in NEED_VERSION_5 {
-        let refused = attempt(&cluster, 2, command).await;
-        assert_ne!(refused.code, 0, "{command:?}");
-        assert!(
-            refused.error.contains("holdfast upgrade finalize"),
-            "{}",
-            refused.error
-        );
-    }
-    assert_eq!(status(&cluster, 1).await["version"]["active"], 3);
-
-    cluster.kill(3);
-    cluster.empty_disk(3);
-    cluster.restart_all().await;
-    let replaced = status(&cluster, 1).await;
-    assert_eq!(replaced["version"]["active"], 4, "no further than needed");
-    assert_eq!(replaced["cluster_id"], Value::Null);
-
-    let finalized = ask_json(cluster.admin(2), &["upgrade", "finalize"]).await;
-    assert!(finalized["cluster_id"].is_string() && finalized["version"]["next"].is_null());
-    assert_eq!(
-        ask_json(cluster.admin(3), &["upgrade", "finalize"]).await,
-        finalized
-    );
-    for command in NEED_VERSION_5 {
-        ask(cluster.admin(1), command).await;
-    }
-    cluster.kill_all();
-    cluster.restart_all().await;
-    for node in cluster.ids() {
-        assert_eq!(status(&cluster, node).await, finalized);
-    }
-}
-
-#[tokio::test]
-async fn a_member_that_missed_the_cluster_id_and_an_empty_one_still_join() {
-    let name = "a_member_that_missed_the_cluster_id_and_an_empty_one_still_join";
+async fn a_member_that_missed_the_finalization_and_an_empty_one_still_join() {
+    let name = "a_member_that_missed_the_finalization_and_an_empty_one_still_join";
     let mut cluster = upgraded_from(name, "1915a1b").await;
-    for command in &NEED_VERSION_5[..3] {
-        ask(cluster.admin(1), command).await;
-    }
-    assert_eq!(status(&cluster, 1).await["version"]["active"], 5);
+    assert_eq!(
+        status(&cluster, 1).await["version"]["active"],
+        PREVIOUS.version
+    );
 
     cluster.terminate_and_wait(3).await;
     let assert_refused = async || {
@@ -125,20 +80,20 @@ async fn a_new_cluster_starts_at_the_newest_version_with_an_id_of_its_own() {
 
 /// Needs no old binary, so that `make test` raises the version from that of each recent release.
 #[tokio::test]
-async fn a_recent_release_keeps_its_cluster_version_until_the_upgrade_is_finalized() {
-    let name = "a_recent_release_keeps_its_cluster_version_until_the_upgrade_is_finalized";
+async fn older_data_stays_at_version_8_until_the_upgrade_is_finalized() {
+    let name = "older_data_stays_at_version_8_until_the_upgrade_is_finalized";
     for release in [VERSION_6, VERSION_7, PREVIOUS] {
         let cluster = upgraded_from(name, release.commit).await;
-        let newest = finalize_from(&cluster, release).await;
+        let newest = finalize(&cluster).await;
         assert!(newest >= PREVIOUS.version, "{newest}");
     }
 }
 
-/// Finalizes an upgrade from `release`, and returns the new cluster version.
-async fn finalize_from(cluster: &Cluster, release: Release) -> u64 {
+/// Finalizes an upgrade, and returns the new cluster version.
+async fn finalize(cluster: &Cluster) -> u64 {
     let before = status(cluster, 1).await["version"].clone();
-    assert_eq!(before["active"], release.version);
-    let newest = before["next"].as_u64().unwrap_or(release.version);
+    assert_eq!(before["active"], PREVIOUS.version);
+    let newest = before["next"].as_u64().unwrap_or(PREVIOUS.version);
     ask(cluster.admin(1), &["upgrade", "finalize"]).await;
     for node in cluster.ids() {
         wait_until("the node has the version", READY_WITHIN, async || {
@@ -158,7 +113,7 @@ async fn roll_back_after_finalizing(name: &'static str, release: Release) {
         return;
     };
     let mut cluster = upgraded_from(name, release.commit).await;
-    let newest = finalize_from(&cluster, release).await;
+    let newest = finalize(&cluster).await;
     // After a clean stop, no entry of the new format is replayed.
     cluster.terminate_and_wait(3).await;
     cluster.use_binary(3, &old);

@@ -1,5 +1,4 @@
-//! A rolling upgrade under load keeps every message of the shared subscriptions. From cluster version
-//! 7, it also moves their backlogs into their queues.
+//! A rolling upgrade under load keeps every message of the shared subscriptions.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use testkit::{
     Cluster, ClusterOptions, ConnectOptions, Receiver, Sender, SenderOptions, wait_until,
 };
 
-use super::rolling_upgrade::{PREVIOUS, Release, VERSION_7};
+use super::rolling_upgrade::PREVIOUS;
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 use crate::mqtt::shared::{good_member, member, session};
@@ -20,7 +19,7 @@ const IN_TIME: Duration = Duration::from_secs(90);
 const BACKLOG: u64 = 6_000;
 
 /// Returns the payloads that the members have received, sorted, once there are `count` different ones.
-async fn received(members: &[Receiver], count: usize) -> Vec<String> {
+pub(super) async fn received(members: &[Receiver], count: usize) -> Vec<String> {
     let all = || {
         let messages = members.iter().flat_map(|it| it.log().messages);
         let mut all = Vec::from_iter(messages.map(|it| it.payload));
@@ -53,8 +52,8 @@ async fn create_backlogs(cluster: &Cluster) -> Vec<String> {
     backlog
 }
 
-async fn upgrade(name: &'static str, release: Release, shards: u16) {
-    let Some(binary) = release.binary(name) else {
+async fn upgrade(name: &'static str, shards: u16) {
+    let Some(binary) = PREVIOUS.binary(name) else {
         return;
     };
     let old = ClusterOptions {
@@ -107,10 +106,6 @@ async fn upgrade(name: &'static str, release: Release, shards: u16) {
         let worker = good_member(&cluster, &[2], session(false, topic, V5), topic).await;
         assert_eq!(received(&[worker], backlog.len()).await, backlog, "{topic}");
     }
-    // Only the queues support this.
-    let declare = ["groups", "declare", "$share/group/busy"];
-    let declare = [&declare[..], &["--dead-letter-topic", "dead"]].concat();
-    ask(cluster.admin(3), &declare).await;
     ask(cluster.admin(1), &["compare"]).await;
 }
 
@@ -118,26 +113,12 @@ async fn upgrade(name: &'static str, release: Release, shards: u16) {
 #[ignore = "make test-upgrade"]
 async fn groups_keep_every_message_through_an_upgrade_with_one_shard() {
     let name = "groups_keep_every_message_through_an_upgrade_with_one_shard";
-    upgrade(name, PREVIOUS, 1).await;
+    upgrade(name, 1).await;
 }
 
 #[tokio::test]
 #[ignore = "make test-upgrade"]
 async fn groups_keep_every_message_through_an_upgrade_with_four_shards() {
     let name = "groups_keep_every_message_through_an_upgrade_with_four_shards";
-    upgrade(name, PREVIOUS, 4).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn groups_of_version_7_move_into_their_queues_with_one_shard() {
-    let name = "groups_of_version_7_move_into_their_queues_with_one_shard";
-    upgrade(name, VERSION_7, 1).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn groups_of_version_7_move_into_their_queues_with_four_shards() {
-    let name = "groups_of_version_7_move_into_their_queues_with_four_shards";
-    upgrade(name, VERSION_7, 4).await;
+    upgrade(name, 4).await;
 }

@@ -1,11 +1,10 @@
-//! Rolling upgrades under load, starting from the real binary of an earlier release.
+//! Rolling upgrades under load, starting from the real binary of the previous release.
 //!
 //! `make test-upgrade` builds those binaries, and `HOLDFAST_TEST_RELEASES` names the directory that
 //! has them as `COMMIT/holdfast`. In CI a missing binary is a failure.
 
 use std::path::{Path, PathBuf};
 
-use codec::{ProtocolVersion, Qos};
 use serde_json::{Value, json};
 use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, NodeId, skip, wait_until};
@@ -13,8 +12,7 @@ use testkit::{Cluster, ClusterOptions, NodeId, skip, wait_until};
 use crate::cli::commands::ask;
 use crate::harness::access::Files;
 use crate::harness::load::{Load, note_acknowledged};
-use crate::harness::scene::{End, options, payloads, publish_all, publisher, sharded};
-use crate::storage::paging::{expect_backlog, pending, subscribe_offline};
+use crate::harness::scene::{End, options, sharded};
 
 /// Messages that every publisher has acknowledged before the next node is replaced.
 const BEFORE_CHANGE: usize = 20;
@@ -46,7 +44,7 @@ pub(crate) const VERSION_5: Release = Release {
     commit: "f5c8e6f",
     version: 5,
 };
-const FIRST: Release = Release {
+pub(super) const FIRST: Release = Release {
     commit: "5d46e09",
     version: 3,
 };
@@ -90,8 +88,8 @@ enum Binary {
 }
 
 impl Upgrade {
-    async fn start(name: &'static str, release: Release) -> Option<Self> {
-        let old = release.binary(name)?;
+    async fn start(name: &'static str) -> Option<Self> {
+        let old = PREVIOUS.binary(name)?;
         let options = ClusterOptions {
             binary: old.clone(),
             ..sharded()
@@ -99,15 +97,12 @@ impl Upgrade {
         let cluster = Cluster::start(name, options).await;
         let load = Load::start(&cluster, "upgrade").await;
         let upgrade = Self { load, cluster, old };
-        // The first release has one cluster version and does not report it.
-        if release != FIRST {
-            wait_until(
-                "the new cluster sets its version",
-                READY_WITHIN,
-                async || upgrade.version(1).await["active"] == release.version,
-            )
-            .await;
-        }
+        wait_until(
+            "the new cluster sets its version",
+            READY_WITHIN,
+            async || upgrade.version(1).await["active"] == PREVIOUS.version,
+        )
+        .await;
         Some(upgrade)
     }
 
@@ -198,8 +193,8 @@ impl Upgrade {
 }
 
 /// No message is lost and none repeats at QoS 2; after clean stops, none repeats at QoS 1 either.
-async fn upgrade_with_rollbacks(name: &'static str, release: Release, end: End) {
-    let Some(mut upgrade) = Upgrade::start(name, release).await else {
+async fn upgrade_with_rollbacks(name: &'static str, end: End) {
+    let Some(mut upgrade) = Upgrade::start(name).await else {
         return;
     };
     upgrade.replace(1, end, Binary::New).await;
@@ -207,15 +202,13 @@ async fn upgrade_with_rollbacks(name: &'static str, release: Release, end: End) 
     // Any node can roll back while one node is old.
     upgrade.replace(1, end, Binary::Old).await;
     upgrade.replace(3, end, Binary::New).await;
-    assert_eq!(upgrade.version(3).await["active"], release.version);
+    assert_eq!(upgrade.version(3).await["active"], PREVIOUS.version);
     upgrade.replace(1, end, Binary::New).await;
-    if release != FIRST {
-        upgrade.administer().await;
-    }
+    upgrade.administer().await;
     // It still can during `cluster.upgrade_grace`.
     upgrade.replace(2, end, Binary::Old).await;
     upgrade.replace(2, end, Binary::New).await;
-    assert_eq!(upgrade.version(3).await["active"], release.version);
+    assert_eq!(upgrade.version(3).await["active"], PREVIOUS.version);
     match end {
         End::Stopped => upgrade.end_grace_period(end).await,
         End::Killed => upgrade.finalize().await,
@@ -234,69 +227,14 @@ async fn upgrade_with_rollbacks(name: &'static str, release: Release, end: End) 
 #[ignore = "make test-upgrade"]
 async fn an_upgrade_node_by_node_loses_and_repeats_nothing() {
     let name = "an_upgrade_node_by_node_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, PREVIOUS, End::Stopped).await;
+    upgrade_with_rollbacks(name, End::Stopped).await;
 }
 
 #[tokio::test]
 #[ignore = "make test-upgrade"]
 async fn an_upgrade_by_kills_loses_and_repeats_nothing() {
     let name = "an_upgrade_by_kills_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, PREVIOUS, End::Killed).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn a_backlog_survives_an_upgrade_a_rollback_and_a_kill_during_its_migration() {
-    let name = "a_backlog_survives_an_upgrade_a_rollback_and_a_kill_during_its_migration";
-    let Some(mut upgrade) = Upgrade::start(name, VERSION_5).await else {
-        return;
-    };
-    subscribe_offline(&upgrade.cluster, "sleeper", "backlog").await;
-    let backlog = payloads("backlog", 0..12_000);
-    let mut parts = backlog.chunks(3000);
-    let mut queue_more = async |cluster: &Cluster| {
-        let mut sender = publisher(cluster, 1, "sender", ProtocolVersion::V5).await;
-        publish_all(
-            &mut sender,
-            Qos::AtLeastOnce,
-            "backlog",
-            parts.next().unwrap(),
-        )
-        .await;
-    };
-    queue_more(&upgrade.cluster).await;
-    upgrade.replace(1, End::Stopped, Binary::New).await;
-    queue_more(&upgrade.cluster).await;
-    upgrade.replace(1, End::Killed, Binary::Old).await;
-    queue_more(&upgrade.cluster).await;
-    for id in upgrade.cluster.ids() {
-        // One delivery per step, so that the migration lasts long enough to be interrupted.
-        let slow = |text: String| text.replace("[cluster]\n", "[cluster]\nentry_work = 1\n");
-        upgrade.cluster.reconfigure(id, slow);
-        upgrade.replace(id, End::Stopped, Binary::New).await;
-    }
-    ask(upgrade.cluster.admin(1), &["compare"]).await;
-    upgrade.finalize().await;
-
-    let is_migrating = async |cluster: &Cluster| pending(cluster, 1, "migrate").await > Some(0.0);
-    wait_until("the migration starts", READY_WITHIN, async || {
-        is_migrating(&upgrade.cluster).await
-    })
-    .await;
-    upgrade.cluster.kill_all();
-    for id in upgrade.cluster.ids() {
-        let faster = |text: String| text.replace("entry_work = 1\n", "entry_work = 50\n");
-        upgrade.cluster.reconfigure(id, faster);
-    }
-    upgrade.cluster.restart_all().await;
-    queue_more(&upgrade.cluster).await;
-    wait_until("the migration ends", READY_WITHIN, async || {
-        pending(&upgrade.cluster, 1, "migrate").await == Some(0.0)
-    })
-    .await;
-    ask(upgrade.cluster.admin(1), &["compare"]).await;
-    expect_backlog(&upgrade.cluster, 2, "sleeper", &backlog).await;
-    upgrade.finish().await;
+    upgrade_with_rollbacks(name, End::Killed).await;
 }
 
 /// The previous release supports disk replacement, so the cluster version need not rise.
@@ -304,7 +242,7 @@ async fn a_backlog_survives_an_upgrade_a_rollback_and_a_kill_during_its_migratio
 #[ignore = "make test-upgrade"]
 async fn a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open() {
     let name = "a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open";
-    let Some(mut upgrade) = Upgrade::start(name, PREVIOUS).await else {
+    let Some(mut upgrade) = Upgrade::start(name).await else {
         return;
     };
     upgrade.replace(1, End::Killed, Binary::New).await;
@@ -313,81 +251,5 @@ async fn a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open() {
     upgrade.replace(3, End::Stopped, Binary::New).await;
     upgrade.replace(2, End::Stopped, Binary::Old).await;
     assert_eq!(upgrade.version(1).await["active"], PREVIOUS.version);
-    upgrade.finish().await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_from_version_7_loses_and_repeats_nothing() {
-    let name = "an_upgrade_from_version_7_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, VERSION_7, End::Stopped).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_by_kills_from_version_7_loses_and_repeats_nothing() {
-    let name = "an_upgrade_by_kills_from_version_7_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, VERSION_7, End::Killed).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_from_version_6_loses_and_repeats_nothing() {
-    let name = "an_upgrade_from_version_6_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, VERSION_6, End::Stopped).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_by_kills_from_version_6_loses_and_repeats_nothing() {
-    let name = "an_upgrade_by_kills_from_version_6_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, VERSION_6, End::Killed).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_from_version_5_loses_and_repeats_nothing() {
-    let name = "an_upgrade_from_version_5_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, VERSION_5, End::Stopped).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_by_kills_from_version_5_loses_and_repeats_nothing() {
-    let name = "an_upgrade_by_kills_from_version_5_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, VERSION_5, End::Killed).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_from_the_first_release_loses_and_repeats_nothing() {
-    let name = "an_upgrade_from_the_first_release_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, FIRST, End::Stopped).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn an_upgrade_by_kills_from_the_first_release_loses_and_repeats_nothing() {
-    let name = "an_upgrade_by_kills_from_the_first_release_loses_and_repeats_nothing";
-    upgrade_with_rollbacks(name, FIRST, End::Killed).await;
-}
-
-/// The first release cannot replicate to a replacement disk, which waits for the last old node.
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn a_disk_that_is_lost_during_an_upgrade_is_filled_at_its_end() {
-    let name = "a_disk_that_is_lost_during_an_upgrade_is_filled_at_its_end";
-    let Some(mut upgrade) = Upgrade::start(name, FIRST).await else {
-        return;
-    };
-    upgrade.replace(1, End::Killed, Binary::New).await;
-    upgrade.replace_disk(2).await;
-    let cluster = &mut upgrade.cluster;
-    assert!(!cluster.is_ready(2).await);
-    // The cluster briefly has no majority.
-    cluster.kill(3);
-    cluster.use_binary(3, &options().binary);
-    cluster.restart(3);
-    cluster.wait_ready().await;
     upgrade.finish().await;
 }

@@ -17,6 +17,11 @@ pub(crate) fn is_reserved(client_id: &str) -> bool {
     ALL.contains(&first)
 }
 
+/// Returns whether a client ID is reserved for sinks, which releases before 0.2.0 do not have.
+pub(crate) fn is_for_sinks(client_id: &str) -> bool {
+    client_id.split('/').next() == Some(SINK)
+}
+
 /// Returns whether a filter of `GET /clients` skips the reserved client IDs, as every filter does
 /// unless its `client` pattern starts with one. Filters select the targets of bulk operations, and
 /// the queue of a declared group, bridge or sink looks like an abandoned session.

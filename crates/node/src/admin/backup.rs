@@ -17,7 +17,6 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures::{StreamExt as _, future, stream};
 use raft_store::BackupError;
-use raft_store::Feature;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -33,7 +32,6 @@ use crate::api::Empty;
 use crate::api::cluster::BackupConfirmed;
 use crate::cluster::broker::Broker;
 use crate::cluster::incarnations::apply_committed;
-use crate::cluster::upgrade;
 use crate::metrics::count;
 
 /// The size of the chunks in which the file is sent.
@@ -83,7 +81,7 @@ pub(super) async fn backup(
 ) -> Result<Response, Problem> {
     let broker = Arc::clone(&state.cluster()?.broker);
     let success = Success::requested(&headers);
-    if success == Success::Downloaded && is_outdated_cli(&headers, &broker) {
+    if success == Success::Downloaded && is_outdated_cli(&headers) {
         return Err(Problem::conflict(
             "this holdfast command is too old to verify the backups of this cluster: upgrade it \
              (any other program based on ureq must send its own User-Agent)",
@@ -131,10 +129,9 @@ pub(super) async fn backup(
 
 /// Returns whether a request without a preference comes from a CLI that would delete the backup as
 /// damaged. That CLI is known only by the default User-Agent of its HTTP library.
-fn is_outdated_cli(headers: &HeaderMap, broker: &Broker) -> bool {
+fn is_outdated_cli(headers: &HeaderMap) -> bool {
     let agent = headers.get(header::USER_AGENT);
     agent.is_some_and(|agent| agent.as_bytes().starts_with(b"ureq/3."))
-        && Feature::Layout.is_in(upgrade::version(broker).active)
 }
 
 /// Handles `POST /backup/confirm`. Any node accepts it: behind a load balancer it may reach a

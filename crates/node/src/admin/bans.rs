@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime};
 use axum::Extension;
 use axum::extract::State;
 use bytes::Bytes;
-use raft_store::Feature;
 use raft_store::Settings;
 use serde::Deserialize;
 
@@ -69,9 +68,6 @@ pub(super) async fn add(
         ));
     }
     broker.current_access().await?;
-    broker
-        .require_version(Feature::Bans, "banning a client")
-        .await?;
     let now = SystemTime::now();
     let terms = Terms {
         reason,

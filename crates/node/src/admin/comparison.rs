@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use raft_store::{Command, Feature, NodeId, Shard, ShardId, WriteError};
+use raft_store::{Command, NodeId, Shard, ShardId, WriteError};
 use tokio::time::{Instant, sleep};
 
 use super::AdminState;
@@ -22,7 +22,6 @@ use crate::api::nodes::ReplicaStatus;
 use crate::api::shards::{ComparisonResult, ComparisonStarted};
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::upgrade;
 use crate::metrics::count;
 
 /// How long a request waits for a shard to have a leader.
@@ -151,9 +150,6 @@ pub(super) async fn compare(
 ) -> Reply<ComparisonStarted> {
     let broker = &state.cluster()?.broker;
     broker.current_access().await?;
-    broker
-        .require_version(Feature::Settings, "comparing replicas")
-        .await?;
     for shard in broker.shards.iter().map(Shard::id) {
         start(broker, shard).await.map_err(|error| {
             Problem::unavailable(format!(
@@ -205,9 +201,7 @@ async fn start_if_due(broker: &Broker, started: Instant) {
         let last = shard.status().compared;
         last.is_some_and(|last| !last.is_final)
     };
-    if broker.shards.iter().any(is_reading)
-        || !Feature::Settings.is_in(upgrade::version(broker).active)
-    {
+    if broker.shards.iter().any(is_reading) || !broker.migration.is_complete() {
         return;
     }
     if let Some(shard) = led.find(is_due) {

@@ -1,18 +1,13 @@
 //! `/groups`: the backlog of each shared subscription, and the declaration of groups.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
-use codec::{ClientId, Qos, SubscriptionOptions, TopicFilter, TopicName};
-use raft_store::model::command::ImportSession;
-use raft_store::{Declaration, Feature, GroupCommand, SessionView, ShardId, group_queue_id};
+use codec::{ClientId, TopicFilter, TopicName};
+use raft_store::{Declaration, GroupCommand, SessionView, ShardId, group_queue_id};
 use serde::{Deserialize, Serialize};
-use session::{SessionLimits, Subscription};
-use tokio::time::timeout;
 
 use super::page_size::PageSize;
 use super::problem::Problem;
@@ -23,14 +18,12 @@ use super::{AdminState, cursor, import};
 use crate::api::groups::{Group, GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
 use crate::base::printable::shortened;
 use crate::cluster::broker::Broker;
-use crate::cluster::groups::{backlog, start};
+use crate::cluster::groups::backlog;
 use crate::cluster::proposal::propose;
-use crate::cluster::{session_purge, upgrade};
-use crate::delivery::incarnation::LocalIncarnation;
+use crate::cluster::session_purge;
 
 /// The default of `max_deliveries`.
 const DELIVERIES_MAX: u32 = 20;
-const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBERS_LISTED_MAX: usize = 100;
 /// The number of stalled members that raise an alert of their own.
 const ALERTS_MAX: usize = 10;
@@ -65,10 +58,7 @@ pub(super) async fn list(
     let (cluster, limit) = (state.cluster()?, limit(params.limit)?);
     let after: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let nodes = cluster.nodes().await;
-    let mut groups = backlog::stored(&cluster.broker);
-    if !cluster.broker.dispatch.routes.is_lending() {
-        groups = Box::new(with_reported_members(groups, &nodes).into_values());
-    }
+    let groups = backlog::stored(&cluster.broker);
     let mut selected = groups.filter(|group| {
         after
             .as_ref()
@@ -89,29 +79,6 @@ pub(super) async fn list(
         incomplete: unreachable_nodes(&nodes),
         groups,
     })
-}
-
-/// Adds what the nodes report about their members to the stored groups.
-fn with_reported_members(
-    stored: impl Iterator<Item = Group>,
-    nodes: &Nodes,
-) -> BTreeMap<String, Group> {
-    let mut groups = backlog::by_filter(stored);
-    for reported in reported_members(nodes) {
-        let group = backlog::entry(&mut groups, &reported.group);
-        match group
-            .members
-            .iter_mut()
-            .find(|it| reported.is_persistent && it.client_id == reported.client_id)
-        {
-            Some(stored) => stored.state = reported.state.clone(),
-            None => {
-                group.messages = group.messages.saturating_add(reported.messages);
-                group.members.push(reported.clone());
-            }
-        }
-    }
-    groups
 }
 
 /// Counts the connected members, and keeps those that need attention most.
@@ -173,68 +140,21 @@ pub(super) async fn declare(
     }
     let dead_letters = dead_letters(&body, &filter, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    let (feature, operation) = match dead_letters {
-        Some(_) => (Feature::GroupQueues, "a dead-letter topic"),
-        None => (Feature::QueueMaintenance, "declaring a group"),
-    };
-    broker.require_version(feature, operation).await?;
     if !broker.knows(&client_id) {
         import::admit(broker, &client_id)?;
     }
-    if has_queues(broker).await? {
-        let declaration = Declaration {
-            messages_max: body.max_messages.unwrap_or(u32::MAX),
-            bytes_max: body.max_bytes.unwrap_or(u64::MAX),
-            dead_letters,
-        };
-        propose(
-            &local,
-            ShardId::ZERO,
-            &GroupCommand::Declare(Arc::new(filter), Some(declaration)).into(),
-        )
-        .await?;
-        import::wait_until_visible(broker, &local, ShardId::ZERO).await?;
-        return ok(GroupChanged { declared: true });
-    }
-    declare_by_import(broker, &local, (filter, client_id), &body).await
-}
-
-/// Declares a group while shard 0 does not have the queues.
-async fn declare_by_import(
-    broker: &Broker,
-    local: &LocalIncarnation,
-    (filter, client_id): (TopicFilter, ClientId),
-    body: &NewGroup,
-) -> Reply<GroupChanged> {
-    let options = SubscriptionOptions {
-        retain_as_published: true,
-        ..SubscriptionOptions::new(Qos::ExactlyOnce)
+    let declaration = Declaration {
+        messages_max: body.max_messages.unwrap_or(u32::MAX),
+        bytes_max: body.max_bytes.unwrap_or(u64::MAX),
+        dead_letters,
     };
-    let shard = broker.shard_of(&client_id);
-    let mut session = ImportSession {
-        owner: None,
-        session_expiry_interval_s: u32::MAX,
-        limits: SessionLimits {
-            queue_messages_max: body.max_messages.unwrap_or(u32::MAX),
-            queue_bytes_max: body.max_bytes.unwrap_or(u64::MAX),
-            ..SessionLimits::default()
-        },
-        filters: vec![(
-            filter,
-            Subscription {
-                options,
-                identifier: None,
-            },
-        )],
-        queue: Vec::new(),
-        position: None,
-        client_id,
-    };
-    while !import::store(broker, local, session.clone()).await? {
-        session.position =
-            Some(ImportSession::ANY_POSITION).filter(|_| broker.knows(&session.client_id));
-    }
-    import::wait_until_visible(broker, local, shard).await?;
+    propose(
+        &local,
+        ShardId::ZERO,
+        &GroupCommand::Declare(Arc::new(filter), Some(declaration)).into(),
+    )
+    .await?;
+    import::wait_until_visible(broker, &local, ShardId::ZERO).await?;
     ok(GroupChanged { declared: true })
 }
 
@@ -252,7 +172,6 @@ pub(super) async fn remove(
             shortened(&params.filter)
         ))
     };
-    has_queues(broker).await?;
     let is_declared = |it: &SessionView| it.stored.is_some_and(|it| it.subscriptions > 0);
     let view = session(broker, &client_id)
         .filter(is_declared)
@@ -317,18 +236,6 @@ pub(super) fn failing_jobs(broker: &Broker) -> Vec<String> {
         ))
     });
     described.collect()
-}
-
-/// Returns whether shard 0 has the declarations, after waiting for them if they are on their way.
-async fn has_queues(broker: &Broker) -> Result<bool, Problem> {
-    let routes = &broker.dispatch.routes;
-    if !routes.is_lending() && !Feature::GroupQueues.is_in(upgrade::version(broker).active) {
-        return Ok(false);
-    }
-    let moved = timeout(MOVE_TIMEOUT, routes.until(|| start::is_complete(broker))).await;
-    moved.map(|()| true).map_err(|_elapsed| {
-        Problem::unavailable("the groups are being upgraded: retry the request")
-    })
 }
 
 fn reported_members(nodes: &Nodes) -> impl Iterator<Item = &GroupMember> {

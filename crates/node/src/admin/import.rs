@@ -9,8 +9,7 @@ use codec::{
 };
 use raft_store::model::command::{ImportSession, QueuedMessage};
 use raft_store::{
-    Command, Feature, Refusal, Response as ShardResponse, Settings, ShardId, StoredSession,
-    group_queue_id,
+    Command, Refusal, Response as ShardResponse, Settings, ShardId, StoredSession, group_queue_id,
 };
 use session::Subscription;
 use session::group::suspended;
@@ -29,6 +28,7 @@ use crate::cluster::overload::{self, SessionKind};
 use crate::cluster::proposal::propose;
 use crate::cluster::settings::Wanted;
 use crate::config::Direction;
+use crate::config::QueueStorage;
 use crate::delivery::incarnation::LocalIncarnation;
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other
@@ -59,14 +59,6 @@ pub(super) async fn session(
     let offset = body.queue_offset.map(|offset| offset.saturating_add(1));
     let mut import = validate(client_id, body, broker)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    match offset {
-        None => broker.require_version(Feature::Settings, "importing sessions"),
-        Some(_) => broker.require_version(
-            Feature::ContinuedImports,
-            "importing a large queue or a bridge's backlog",
-        ),
-    }
-    .await?;
     let shard = broker.shard_of(&import.client_id);
     let created = match offset {
         Some(offset) if is_bridge => add_backlog(broker, &local, import, offset).await?,
@@ -222,10 +214,9 @@ fn validate(
     broker: &Broker,
 ) -> Result<ImportSession, Problem> {
     let mqtt = &broker.config.mqtt;
-    let storage = broker.queue_storage(&client_id);
     let limits = broker
         .limits()
-        .of_session(storage, mqtt.receive_maximum, false);
+        .of_session(QueueStorage::Disk, mqtt.receive_maximum, false);
     let filters = body
         .subscriptions
         .iter()

@@ -416,7 +416,6 @@ impl Sending<'_> {
             | Mail::Send { .. }
             | Mail::SendPubrel { .. }
             | Mail::Live { .. }
-            | Mail::LiveShared(_)
             | Mail::Loan(_)
             | Mail::Close(_) => {}
         }

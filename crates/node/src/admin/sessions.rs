@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use codec::ClientId;
-use raft_store::{Command, Feature, Response, SessionView, ShardId};
+use raft_store::{Command, Response, SessionView, ShardId};
 use serde::{Deserialize, Serialize};
 use session::{DeliveryPhase, DeliveryRecord};
 
@@ -257,9 +257,6 @@ pub(super) async fn purge_queue(
             "the client has a clean session, whose messages are not stored: disconnect it instead",
         ));
     }
-    broker
-        .require_version(Feature::QueueMaintenance, "purging a queue")
-        .await?;
     // After the barrier, this node's replica has every message that was acknowledged.
     propose(&local, shard, &Command::Barrier).await?;
     let replica = broker.shards.shard(shard).ok_or_else(Problem::no_quorum)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use codec::Utf8;
-use raft_store::{Feature, Settings};
+use raft_store::Settings;
 use serde::{Deserialize, Serialize};
 
 use super::AdminState;
@@ -16,7 +16,7 @@ use super::request::{Json, Name, NoParams, Params, limit, read_json};
 use super::response::{Reply, ok};
 use super::user_warnings::{self, Change};
 use crate::access::passwords::PasswordHash;
-use crate::access::secrets::{self, GeneratedSecret};
+use crate::access::secrets::GeneratedSecret;
 use crate::access::users::{ClusterUser, NAME_BYTES_MAX};
 use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
@@ -126,9 +126,6 @@ pub(super) async fn add(
             "users is empty: specify at least one user",
         ));
     }
-    if added.values().any(|(_, hash, _)| is_generated(hash)) {
-        require_generated_secrets(broker).await?;
-    }
     let add = |settings: &Settings| {
         let users = added.iter().map(|(name, (setting, hash, groups))| {
             if settings.contains_key(setting) && !body.replace {
@@ -173,9 +170,6 @@ pub(super) async fn change(
         Some(NewHash { hash, secret }) => (Some(hash), secret),
         None => (None, None),
     };
-    if hash.as_deref().is_some_and(is_generated) {
-        require_generated_secrets(broker).await?;
-    }
     if hash.is_none() && body.groups.is_none() {
         return Err(Problem::bad_request(
             "nothing to change: specify password, hash, generate or groups",
@@ -253,17 +247,6 @@ fn setting_of(name: &str) -> Result<Utf8, Problem> {
             "invalid username {name:?}: expected 1 to {NAME_BYTES_MAX} bytes without line breaks"
         ))
     })
-}
-
-fn is_generated(hash: &str) -> bool {
-    hash.starts_with(secrets::HASH_PREFIX)
-}
-
-/// Checks that every node can verify a generated secret.
-async fn require_generated_secrets(broker: &Broker) -> Result<(), ChangeError> {
-    broker
-        .require_version(Feature::GeneratedSecrets, "a generated secret")
-        .await
 }
 
 /// Hashes a password, validates a hash or generates a secret. Returns `None` if none is specified.

@@ -44,24 +44,14 @@ pub(crate) enum Threshold {
     TurnMicros,
     /// Outbox size above which publishers wait.
     OutboxBytes,
-    /// Stored messages of a group that each member on the live plane may have unsettled.
-    LaneMessages,
-    /// Size of the unsettled stored messages of all members of a group on the live plane.
-    LaneBytes,
     /// Bytes queued for one peer at which the node stops reading from publishers that send to it.
     PeerQueueBytes,
-    /// Held messages of a group at which the node stops reading from its publishers.
-    GroupHeldMessages,
-    /// The size of the held messages of a group at which the node does so.
-    GroupHeldBytes,
     /// The largest disk share that the node reports, regardless of its disk.
     DiskShareBytes,
-    /// The highest version to which the node raises its cluster, as if an earlier release were in it.
-    ClusterVersion,
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 23] = [
+const TABLE: [(Threshold, &str, usize); 18] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 64),
     (Threshold::PassMessages, "pass_messages", 32),
@@ -78,13 +68,8 @@ const TABLE: [(Threshold, &str, usize); 23] = [
     (Threshold::OutputBytes, "output_bytes", 256 << 10),
     (Threshold::TurnMicros, "turn_micros", 10_000),
     (Threshold::OutboxBytes, "outbox_bytes", 64 << 20),
-    (Threshold::LaneMessages, "lane_messages", 100),
-    (Threshold::LaneBytes, "lane_bytes", 4 << 20),
     (Threshold::PeerQueueBytes, "peer_queue_bytes", 16 << 20),
-    (Threshold::GroupHeldMessages, "group_held_messages", 65_536),
-    (Threshold::GroupHeldBytes, "group_held_bytes", 16 << 20),
     (Threshold::DiskShareBytes, "disk_share_bytes", usize::MAX),
-    (Threshold::ClusterVersion, "cluster_version", usize::MAX),
 ];
 
 type Values = [usize; TABLE.len()];

@@ -293,7 +293,6 @@ mod tests {
         let mut echoes = Echoes::new(Marks {
             current: Utf8::default(),
             former: None,
-            has_hashes: true,
         });
         for number in 1..=10 {
             assert_eq!(echoes.insert(echo(number), acknowledgement(number)), []);

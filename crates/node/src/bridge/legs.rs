@@ -9,7 +9,7 @@ use super::client::Link;
 use super::echoes::{AssumedEchoes, Echoes};
 use super::error::BridgeError;
 use super::forwarder::{Forwarder, Output};
-use super::record::{self, Record};
+use super::record::Record;
 use super::retained::Resend;
 use super::retry::Progress;
 use super::subscriber::Subscriber;
@@ -74,7 +74,6 @@ impl<'a> Leg<'a> {
         let has_work = has_work || is_rejected || !self.forwarder.queue().is_empty();
         self.progress
             .observe(has_work, has_advanced && !is_rejected, now);
-        self.forwarder.marks.has_hashes = record::allows_hashes(&self.task.broker);
     }
 
     /// Logs and counts an output that is an event.

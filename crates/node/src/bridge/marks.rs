@@ -19,8 +19,6 @@ pub(super) struct Marks {
     pub(super) current: Utf8,
     /// The mark of earlier releases, which queued and retained messages may still carry.
     pub(super) former: Option<Utf8>,
-    /// Whether every node that may run the bridge recognizes a mark with hashes.
-    pub(super) has_hashes: bool,
 }
 
 /// What the marks on a message say about it.
@@ -82,7 +80,7 @@ impl Marks {
     pub(super) fn add(&self, publish: &mut Publish, source: &TopicName) {
         let mut value = self.current.clone();
         let properties = &mut publish.properties.user_properties;
-        if let Some(target) = publish.topic.as_ref().filter(|_| self.has_hashes) {
+        if let Some(target) = &publish.topic {
             let [payload, source, target] =
                 [&publish.payload[..], source.as_bytes(), target.as_bytes()].map(hash);
             properties.retain(|it| self.hashes(it).is_none_or(|it| it.starts_with(&payload)));
@@ -114,11 +112,10 @@ mod tests {
     use super::super::forwarder::tests::publish;
     use super::*;
 
-    fn marks(name: &str, has_hashes: bool) -> Marks {
+    fn marks(name: &str) -> Marks {
         Marks {
             current: Utf8::try_from(name).unwrap(),
             former: None,
-            has_hashes,
         }
     }
 
@@ -137,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_mark_applies_only_to_its_own_message_and_bridge() {
-        let (own, mut message) = (marks("b-1", true), publish("here", None, Qos::AtMostOnce));
+        let (own, mut message) = (marks("b-1"), publish("here", None, Qos::AtMostOnce));
         forward(&own, &mut message, "there");
         for (topic, payload, wanted) in [
             ("there", "x", History::Returned),
@@ -151,17 +148,18 @@ mod tests {
                 "{topic} {payload}"
             );
         }
-        assert_eq!(
-            history(&marks("b", true), &message, "there", "x"),
-            History::New
-        );
-        forward(&marks("b-1", false), &mut message, "there");
+        assert_eq!(history(&marks("b"), &message, "there", "x"), History::New);
+        // A message that an earlier release has forwarded has a mark without hashes.
+        message
+            .properties
+            .user_properties
+            .push((NAME.try_into().unwrap(), own.current.clone()));
         assert_eq!(history(&own, &message, "reply", "reply"), History::Returned);
     }
 
     #[test]
     fn a_ring_that_changes_topics_ends_but_a_conversation_does_not() {
-        let (own, mut message) = (marks("b", true), publish("0", None, Qos::AtMostOnce));
+        let (own, mut message) = (marks("b"), publish("0", None, Qos::AtMostOnce));
         for round in 1..=PASSES_MAX {
             assert_eq!(history(&own, &message, "next", "x"), History::New);
             forward(&own, &mut message, &round.to_string());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use codec::{ProtocolVersion, Utf8};
-use raft_store::{Feature, Settings, ShardId};
+use raft_store::Settings;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -10,15 +10,8 @@ use super::error::BridgeError;
 use super::local_session::has_connected;
 use super::marks::Marks;
 use crate::cluster::broker::Broker;
-use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 use crate::config::{BridgeConfig, Direction, RemoteClientId};
-
-/// Returns whether the marks of bridges may have hashes.
-pub(super) fn allows_hashes(broker: &Broker) -> bool {
-    let zero = broker.shards.shard(ShardId::ZERO);
-    zero.is_some_and(|zero| Feature::BridgeMarkHashes.is_in(zero.overview().cluster_version))
-}
 
 /// The setting `bridge/NAME`. The default describes a bridge that has none yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,19 +31,12 @@ impl Record {
         Self::find(&broker.settings(), bridge)
     }
 
-    /// Returns the record, after creating it if the cluster version allows that.
+    /// Returns the record, after creating it if necessary.
     pub(super) async fn ensure(
         broker: &Broker,
         bridge: &BridgeConfig,
     ) -> Result<Self, BridgeError> {
         if Self::read(broker, bridge).token.is_none() {
-            match broker
-                .require_version(Feature::BridgeRecords, "naming a bridge")
-                .await
-            {
-                Err(ChangeError::VersionTooLow { .. }) => return Ok(Self::default()),
-                result => result?,
-            }
             let token = format!("{:08x}", rand::random::<u32>());
             Self::change(broker, bridge, |record| {
                 if record.token.is_none() {
@@ -70,7 +56,7 @@ impl Record {
         filters: Vec<String>,
     ) -> Result<(), BridgeError> {
         let record = Self::read(broker, bridge);
-        if record.token.is_none() || record.filters == filters {
+        if record.filters == filters {
             return Ok(());
         }
         Self::change(broker, bridge, |record| record.filters.clone_from(&filters)).await
@@ -100,7 +86,7 @@ impl Record {
     }
 
     /// Returns the marks that identify the messages of this bridge. They are the same on all nodes.
-    pub(super) fn marks(&self, broker: &Broker, bridge: &BridgeConfig) -> Marks {
+    pub(super) fn marks(&self, bridge: &BridgeConfig) -> Marks {
         let mark = |suffix: &str| {
             Utf8::try_from(format!("{}-{suffix}", bridge.name).as_str()).unwrap_or_default()
         };
@@ -112,7 +98,6 @@ impl Record {
                 .as_deref()
                 .map_or_else(|| without_token.clone(), mark),
             former: (!self.has_unique_id).then_some(without_token),
-            has_hashes: allows_hashes(broker),
         }
     }
 

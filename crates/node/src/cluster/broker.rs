@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_store::{
-    Batch, Command, Feature, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses,
-    ShardId, Shards, WriteError, encode_command, is_group_queue,
+    Batch, Command, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses, ShardId,
+    Shards, WriteError, encode_command, is_group_queue,
 };
 
 use tokio::sync::watch;
@@ -25,6 +25,7 @@ use crate::cluster::histories::Histories;
 use crate::cluster::last_heard::LastHeard;
 use crate::cluster::lease::Lease;
 use crate::cluster::message_ages::MessageAges;
+use crate::cluster::migration::Migration;
 use crate::cluster::overload::Overload;
 use crate::cluster::partitions::Partitions;
 use crate::cluster::peer_reports::PeerReports;
@@ -35,7 +36,7 @@ use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::sinks::Sinks;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::visibility::Visibility;
-use crate::config::{AclRule, AuthConfig, Config, LimitsConfig, QueueOverflow, QueueStorage};
+use crate::config::{AclRule, AuthConfig, Config, LimitsConfig, QueueOverflow};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
@@ -111,6 +112,8 @@ pub(crate) struct Broker {
     pub(crate) sinks: Sinks,
     /// The state of an upgrade that is not finalized yet.
     pub(crate) upgrade: Upgrade,
+    /// Whether the data is in the form that clients need.
+    pub(crate) migration: Migration,
     /// If set, the reason why this process must exit immediately and not be restarted unchanged.
     pub(crate) fatal_error: OnceLock<String>,
 }
@@ -126,27 +129,13 @@ impl Broker {
         Arc::clone(&self.limits.borrow())
     }
 
-    /// Returns where the shard of a client keeps the queue of a hosted session.
-    pub(crate) fn queue_storage(&self, client_id: &codec::ClientId) -> QueueStorage {
-        let shard = self.shards.shard(self.shard_of(client_id));
-        let version = shard.map(|shard| shard.overview().cluster_version);
-        if version >= Some(Feature::Layout.version()) {
-            QueueStorage::Disk
-        } else {
-            QueueStorage::Memory
-        }
-    }
-
     /// Returns the lowest applied index of a shard that a serving peer has reported within the last
-    /// second. Peers of earlier releases report none.
+    /// second.
     pub(crate) fn slowest_peer_applied(&self, shard: ShardId) -> Option<u64> {
         self.reports.lowest_applied(shard, APPLIED_AGE_MAX)
     }
 
     /// Returns whether a publisher is notified that a full queue rejected its message.
-    ///
-    /// Before cluster version 7, a session keeps the overflow policy that it connected with. What the
-    /// publisher sees follows the current policy.
     pub(crate) fn reports_full_queues(&self) -> bool {
         self.limits.borrow().queue_overflow == QueueOverflow::Reject
     }
@@ -197,6 +186,11 @@ impl Broker {
 
     /// Returns the current incarnation if this node may serve clients.
     pub(crate) fn serving(&self) -> Option<Arc<LocalIncarnation>> {
+        self.leased().filter(|_| self.migration.is_complete())
+    }
+
+    /// Returns the current incarnation if this node holds its lease, which is enough to migrate the data.
+    pub(crate) fn leased(&self) -> Option<Arc<LocalIncarnation>> {
         if !self.lease.is_held() {
             return None;
         }
@@ -219,7 +213,7 @@ impl Broker {
 
     /// Returns the shard that holds a client's session.
     pub(crate) fn shard_of(&self, client_id: &codec::ClientId) -> ShardId {
-        if is_group_queue(client_id) && self.dispatch.routes.is_lending() {
+        if is_group_queue(client_id) {
             return ShardId::ZERO;
         }
         ShardId::of_client(client_id.as_str(), self.shards.count())

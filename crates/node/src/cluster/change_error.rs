@@ -91,26 +91,6 @@ pub(crate) enum ChangeError {
     /// A settings change was not confirmed in time, and may still take effect.
     #[error("timed out waiting for a quorum to confirm the change: check whether it was applied")]
     SettingsTimeout,
-    /// The operation needs an upgrade to be finalized.
-    #[error(
-        "{operation} requires cluster version {needed}, but the cluster is at version {active}: \
-         upgrade every node, then run `holdfast upgrade finalize`, after which no node can be \
-         rolled back"
-    )]
-    VersionTooLow {
-        operation: &'static str,
-        needed: u32,
-        active: u32,
-    },
-    /// This node could not determine the cluster version in time.
-    #[error(
-        "{operation} requires cluster version {needed}: timed out waiting for a quorum to confirm \
-         that version"
-    )]
-    VersionUnconfirmed {
-        operation: &'static str,
-        needed: u32,
-    },
     /// Members still run an earlier release.
     #[error("an earlier release is still running on {}: upgrade every node first", listed(.nodes))]
     OutdatedMembers { nodes: Vec<NodeId> },
@@ -160,13 +140,11 @@ impl ChangeError {
             | Self::TooManyBans { .. }
             | Self::LongerBan { .. }
             | Self::TooManyTraces { .. }
-            | Self::VersionTooLow { .. }
             | Self::OutdatedMembers { .. }
             | Self::MembersDown { .. } => ChangeErrorKind::Conflict,
             Self::MembersTimeout
             | Self::NotCurrent
             | Self::SettingsTimeout
-            | Self::VersionUnconfirmed { .. }
             | Self::FinalizeTimeout => ChangeErrorKind::Unavailable,
         }
     }

@@ -12,8 +12,8 @@ use std::time::Duration;
 use codec::{TopicName, Utf8};
 use parking_lot::{Mutex, RwLock};
 use raft_store::{
-    Applied, Command, Effect, Holder, Incarnation, MemberTable, NodeId, OutboxTarget, Settings,
-    Shard, ShardId, Shards, WaitingItem,
+    Applied, Command, Effect, Holder, Incarnation, MemberTable, NodeId, Settings, Shard, ShardId,
+    Shards, WaitingItem,
 };
 use session::Body;
 use tokio::sync::{Notify, watch};
@@ -27,7 +27,7 @@ use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, with_deferred_wakeups};
 use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::routes::RouteMap;
-use crate::delivery::shared::{Claimed, SharedMessage};
+use crate::delivery::shared::SharedMessage;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -359,10 +359,15 @@ impl Dispatch {
             (local.registry).deliver(&item.publisher, &live_message, Source::Outbox(shard, index));
             return;
         };
-        let message = stored.message.clone();
-        let shared = SharedMessage::owned(item.publisher, Arc::new(share), message, expires_at);
-        let target = OutboxTarget::Node(self.node, local.id.incarnation);
-        Claimed::claim(local, shard, target, number, shared);
+        let shared = SharedMessage {
+            publisher: item.publisher,
+            epoch: None,
+            filter: Arc::new(share),
+            message: stored.message.clone(),
+            expires_at,
+            waiter: None,
+        };
+        local.claim_shared(shard, number, shared);
     }
 
     /// Sends an effect to the mailbox of `holder`, if it is a connection of this incarnation.
@@ -467,7 +472,6 @@ impl Dispatch {
             } else if let Some(link) = local.links.get(&node) {
                 link.end(ended);
             }
-            local.on_shared_incarnation_ended(node, ended);
         }
         self.incarnations_changed.notify_waiters();
     }

@@ -251,7 +251,7 @@ impl Broker {
     async fn run_drain(&self, limit: Duration, tokens: &DrainTokens, cause: Cause) {
         let steps = async {
             let since = clock::now();
-            self.drain_steps(limit, since, &tokens.accepting).await;
+            self.drain_steps(limit, &tokens.accepting).await;
             if cause == Cause::Request {
                 self.wait_for_peers(since).await;
             }
@@ -283,7 +283,7 @@ impl Broker {
         self.members().members.keys().all(has_confirmed)
     }
 
-    async fn drain_steps(&self, limit: Duration, since: Duration, accepting: &CancellationToken) {
+    async fn drain_steps(&self, limit: Duration, accepting: &CancellationToken) {
         let drain = &self.drain;
         self.health.draining();
         count::draining(true);
@@ -327,24 +327,19 @@ impl Broker {
                 drain.close_immediately();
             }
         }
-        if timeout(CLOSE_TIMEOUT, self.pass_on_shared(since))
-            .await
-            .is_err()
-        {
-            tracing::warn!("timed out passing messages of shared subscriptions to other nodes");
+        if timeout(CLOSE_TIMEOUT, self.flush_streams()).await.is_err() {
+            tracing::warn!("timed out passing the last messages to other nodes");
         }
         self.health.drained();
     }
 
-    /// Waits until the messages that members have given up are on other nodes, and no peer will return
-    /// more.
-    async fn pass_on_shared(&self, since: Duration) {
-        // Require two consecutive checks: a message is briefly in no table when it changes its target.
-        let mut had_passed = false;
+    /// Waits until the shards and peers have what the closed connections have left for them, such as the
+    /// last reports of group members.
+    async fn flush_streams(&self) {
         while let Some(local) = self.serving().filter(|_| !self.peers().is_empty()) {
-            let has_passed = (!local.holds_shared() || self.is_drain_confirmed(since))
-                && local.has_passed_on_shared();
-            if std::mem::replace(&mut had_passed, has_passed) && has_passed {
+            let is_idle = |shard| local.proposer(shard).is_none_or(|it| it.is_idle());
+            let is_sent = local.links.all().values().all(|link| link.is_empty());
+            if is_sent && local.shards().all(is_idle) {
                 return;
             }
             sleep(CONFIRMATION_POLL_INTERVAL).await;

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use raft_store::{Command, Incarnation, NodeId, ShardId};
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::base::proto::RefusesRequest;
 use crate::cluster::broker::Broker;
@@ -92,9 +92,7 @@ async fn has_witness(broker: &Broker, peer: NodeId) -> bool {
             async move {
                 match timeout(WITNESS_TIMEOUT, client.refuses(request)).await {
                     Ok(Ok(reply)) => reply.into_inner().refuses,
-                    // Earlier releases have no such probe, and did not require a witness.
-                    Ok(Err(status)) => status.code() == Code::Unimplemented,
-                    Err(_) => false,
+                    Ok(Err(_)) | Err(_) => false,
                 }
             }
         })

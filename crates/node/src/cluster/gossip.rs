@@ -9,6 +9,7 @@ use tonic::Status;
 
 use crate::base::proto::{CommittedEntry, Gossip, Serving};
 use crate::cluster::broker::Broker;
+use crate::cluster::migration::SERVING_VERSION_MIN;
 
 /// Builds the gossip that this node sends to a peer.
 pub(crate) fn outgoing(broker: &Broker) -> Gossip {
@@ -37,7 +38,7 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
         },
         committed: committed.collect(),
         reports: broker.reachability.reports(),
-        serving: broker.serving().map(|_| Serving {
+        serving: broker.leased().map(|_| Serving {
             has_capacity: !broker.is_under_pressure()
                 && broker.health.is_ready()
                 && !is_impaired
@@ -50,7 +51,16 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
 
 /// Checks that gossip comes from the log that `peer` has in this node's history. If not, the whole
 /// heartbeat must be ignored, even a report that this node's incarnation has ended.
-pub(crate) fn check(broker: &Broker, peer: NodeId, gossip: &Gossip) -> Result<(), Status> {
+pub(crate) fn check(
+    broker: &Broker,
+    peer: NodeId,
+    gossip: Option<Gossip>,
+) -> Result<Gossip, Status> {
+    let Some(gossip) = gossip.filter(|it| it.batch_format >= SERVING_VERSION_MIN) else {
+        return Err(Status::unavailable(
+            "the release is older than 0.2.0: upgrade it",
+        ));
+    };
     if ReplicaId(gossip.replica) != broker.shards.replica_of(peer) {
         return Err(Status::unavailable(
             "the node's log is not the one registered in the cluster",
@@ -74,7 +84,7 @@ pub(crate) fn check(broker: &Broker, peer: NodeId, gossip: &Gossip) -> Result<()
     if gossip.committed.iter().any(contradicts) {
         return Err(Status::permission_denied("cluster history mismatch"));
     }
-    Ok(())
+    Ok(gossip)
 }
 
 /// Records gossip that has passed [`check`].

@@ -3,7 +3,7 @@
 pub(crate) mod backlog;
 mod courier;
 mod duties;
-mod legacy;
+mod room;
 pub(crate) mod stalls;
 pub(crate) mod start;
 mod wait;
@@ -38,7 +38,6 @@ impl Groups {
 /// Starts the tasks that serve the groups.
 pub(crate) fn spawn(broker: &Arc<Broker>, tasks: &mut JoinSet<()>) {
     for shard in (0..broker.shards.count()).map(ShardId) {
-        tasks.spawn(legacy::mover::run(Arc::clone(broker), shard));
         tasks.spawn(duties::run(Arc::clone(broker), shard));
         if shard != ShardId::ZERO {
             tasks.spawn(courier::pass_reports(Arc::clone(broker), shard));

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_store::{BATCH_FORMAT, Incarnation, NodeId, PeerChannel, ShardId};
+use raft_store::{Incarnation, NodeId, PeerChannel, ShardId};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 pub(crate) use self::reply::reply;
 use crate::base::clock;
@@ -24,7 +24,6 @@ use crate::cluster::drain::Stage;
 use crate::cluster::gossip;
 use crate::cluster::lease::PeerClock;
 use crate::cluster::peers::announcements;
-use crate::cluster::reachability::UNKNOWN_PROCESS;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::seen::Seen;
 use crate::metrics::count;
@@ -38,17 +37,11 @@ const EXTRA_DELAY: Duration = Duration::from_millis(20);
 /// fail heartbeats too.
 static PADDING: [u8; 9000] = [0; 9000];
 
-/// The status message for [`Grant::NotReady`] in earlier releases. Peers compare this text.
-const NOT_READY: &str = "this incarnation has not caught up yet";
-/// The status message for [`Grant::NoIncarnation`] in earlier releases. Peers compare this text.
-const NO_INCARNATION: &str = "no incarnation yet";
-
 /// Sends heartbeats to one peer until the task is aborted.
 pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
     let mut client = PeersClient::new(broker.shards.dialer().channel(peer));
     let mut tick = ticks::every(broker.beat());
     let mut up = None;
-    let mut checked = clock::now();
     let mut padded_at = None;
     loop {
         // Created first, so that a link that comes up during the heartbeat is not missed.
@@ -62,14 +55,6 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
             padded_at = None;
         } else if is_padded {
             padded_at = Some(clock::now());
-        }
-        // Do not count a pause of this node as silence of the peer.
-        let waited = clock::now()
-            .saturating_sub(checked)
-            .min(2 * broker.lease.duration());
-        checked = clock::now();
-        if local.is_some() && !responded {
-            broker.answered.tick(peer, waited);
         }
         if local.is_some() && up.replace(responded) != Some(responded) {
             count::peer_up(peer.0, responded);
@@ -88,19 +73,11 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
 }
 
 fn request(broker: &Broker, local: Option<&LocalIncarnation>, is_padded: bool) -> HeartbeatRequest {
-    let unreachable = broker
-        .answered
-        .silent_for(broker.config.cluster.node_down_after);
     HeartbeatRequest {
         from: u32::from(broker.node.0),
         from_incarnation: local.map_or(0, |local| local.id.incarnation.0),
         cluster: broker.config.cluster.name.clone(),
-        unreachable: unreachable
-            .into_iter()
-            .map(|node| u32::from(node.0))
-            .collect(),
         draining: broker.drain.stage() != Stage::Serving,
-        batch_format: BATCH_FORMAT,
         gossip: Some(gossip::outgoing(broker)),
         padding: Bytes::from_static(if is_padded { &PADDING } else { &[] }),
     }
@@ -114,34 +91,12 @@ async fn exchange(
     client: &mut PeersClient<PeerChannel>,
 ) -> Result<HeartbeatReply, Status> {
     let reply = timeout(broker.lease.duration(), client.heartbeat(request)).await;
-    let mut reply = match reply.map_err(|_elapsed| Status::deadline_exceeded("timeout"))? {
-        Ok(reply) => reply.into_inner(),
-        Err(status) => {
-            let grant = match (status.code(), status.message()) {
-                (Code::FailedPrecondition, _) => Grant::Over,
-                (Code::Unavailable, NOT_READY) => Grant::NotReady,
-                (Code::Unavailable, NO_INCARNATION) => Grant::NoIncarnation,
-                _ => return Err(status),
-            };
-            HeartbeatReply {
-                grant: grant.into(),
-                ..HeartbeatReply::default()
-            }
-        }
-    };
-    match reply.gossip.take() {
-        Some(gossip) => {
-            gossip::check(broker, peer, &gossip)?;
-            broker.reachability.responded(peer, gossip.process);
-            gossip::receive(broker, peer, gossip);
-        }
-        None if broker.shards.history().provenance().history().is_some() => {
-            return Err(Status::permission_denied(
-                "the peer runs a release without cluster IDs",
-            ));
-        }
-        None => broker.reachability.responded(peer, UNKNOWN_PROCESS),
-    }
+    let mut reply = reply
+        .map_err(|_elapsed| Status::deadline_exceeded("timeout"))??
+        .into_inner();
+    let gossip = gossip::check(broker, peer, reply.gossip.take())?;
+    broker.reachability.responded(peer, gossip.process);
+    gossip::receive(broker, peer, gossip);
     Ok(reply)
 }
 
@@ -171,7 +126,7 @@ async fn beat(
         broker.heard.heard(peer);
         broker.answered.heard(peer);
         broker.reports.record_starting(peer, reply.incarnation == 0);
-        if announces_drain && !reply.has_returns {
+        if announces_drain {
             broker.reports.record_drain_confirmed(peer, sent);
         }
     }
@@ -199,20 +154,15 @@ fn extend_lease(
     sent: Duration,
     reply: HeartbeatReply,
 ) -> Vec<NodeId> {
-    // Earlier releases do not report their clock.
-    if reply.clock_ms > 0 {
-        let clock = PeerClock {
-            incarnation: Incarnation(reply.incarnation),
-            sent,
-            time: Duration::from_millis(reply.clock_ms),
-        };
-        broker.lease.compare(peer, clock);
-    }
-    if reply.lease_ms > 0 {
-        broker
-            .lease
-            .record_granted(peer, Duration::from_millis(reply.lease_ms));
-    }
+    let clock = PeerClock {
+        incarnation: Incarnation(reply.incarnation),
+        sent,
+        time: Duration::from_millis(reply.clock_ms),
+    };
+    broker.lease.compare(peer, clock);
+    broker
+        .lease
+        .record_granted(peer, Duration::from_millis(reply.lease_ms));
     let (needed, seen) = (seen_from_proto(reply), broker.dispatch.routes.seen());
     let missing = missing_announcements(&needed, &seen);
     broker.lease.record_response(peer, sent, needed, &seen);

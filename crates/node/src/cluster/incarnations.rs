@@ -12,6 +12,7 @@ use crate::base::clock;
 use crate::cluster::broker::{Broker, incarnation_of};
 use crate::cluster::former_wills;
 use crate::cluster::health::Check;
+use crate::cluster::{Reminder, migration};
 use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
 use crate::delivery::waiter::CommandWaiter;
 
@@ -109,7 +110,16 @@ async fn begin(broker: &Broker) -> Incarnation {
     }
     let (node, replica) = (broker.node, Some(broker.shards.own()));
     let command = [Command::NodeUp { node, replica }];
+    let mut reminder = Reminder::default();
     loop {
+        if let Some(reason) = migration::obstacle(broker) {
+            broker.health.fail(Check::CaughtUp, &reason);
+            if reminder.is_due() {
+                tracing::error!(reason, "cannot serve at this cluster version");
+            }
+            sleep(RETRY_DELAY).await;
+            continue;
+        }
         if !may_begin(broker) {
             sleep(POLL_INTERVAL).await;
             continue;
@@ -205,13 +215,14 @@ async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
                     && local.is_connected_to(*peer, *incarnation))
         });
         let Some((peer, _)) = unknown else { break };
-        let reason = format!("waiting to synchronize subscriptions with node {peer}");
+        let reason = migration::obstacle(broker)
+            .unwrap_or_else(|| format!("waiting to synchronize subscriptions with node {peer}"));
         broker.health.fail(Check::CaughtUp, &reason);
         // Also poll, because the announcements may arrive through a third node.
         drop(timeout(RETRY_DELAY, changed).await);
     }
     local.set_ready();
-    super::groups::start::wait_if_due(broker).await;
+    migration::complete(broker).await;
     broker.health.pass(Check::CaughtUp);
     tracing::info!(incarnation = %local.id.incarnation, "caught up");
 }

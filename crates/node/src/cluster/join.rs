@@ -21,7 +21,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::Reminder;
+use super::migration::{self, SERVING_VERSION_MIN};
+use super::{Reminder, listed};
 use crate::base::timestamp::rfc_3339;
 use crate::cluster::health::{Check, Health};
 use crate::cluster::histories::judge;
@@ -135,6 +136,10 @@ impl JoinCheck<'_> {
                     || !matches!(response.who, Err(IdentifyError::Unreachable(_)))
             };
             let has_majority = responses.iter().filter(has_responded).count() * 2 > responses.len();
+            if let Some(reason) = self.unsupported_peers(&responses) {
+                self.wait(&mut waiting, own, Idle::Excluded, reason).await;
+                continue;
+            }
             let responses = self.observe(&introduction, responses, &mut observations);
             let who = responses
                 .iter()
@@ -170,6 +175,24 @@ impl JoinCheck<'_> {
         }
     }
 
+    /// Returns why this node must wait for peers of an unsupported release. A cluster that has already
+    /// migrated continues without them.
+    fn unsupported_peers(&self, responses: &BTreeMap<NodeId, Identification>) -> Option<String> {
+        let unsupported = responses
+            .iter()
+            .filter(|(_, it)| migration::is_unsupported(it));
+        let unsupported = Vec::from_iter(unsupported.map(|(peer, _)| peer));
+        if unsupported.is_empty() || self.store.history().cluster_version() >= SERVING_VERSION_MIN {
+            return None;
+        }
+        Some(format!(
+            "a release before 0.2.0 is running on {}, which allows no rolling upgrade to this release. \
+             Stop and upgrade all nodes, or upgrade to 0.2.0 and finalize that first. This node has \
+             changed nothing, and can be rolled back",
+            listed(unsupported)
+        ))
+    }
+
     /// Records the history of each peer. Returns the responses except those from other clusters,
     /// whose members and logs are irrelevant here.
     fn observe(
@@ -202,6 +225,10 @@ impl JoinCheck<'_> {
         loop {
             let introduction = own.borrow().clone();
             let responses = self.store.identify_peers().await;
+            if let Some(reason) = self.unsupported_peers(&responses) {
+                self.wait(&mut waiting, own, Idle::Excluded, reason).await;
+                continue;
+            }
             let (idle, reason) = match next_step(&introduction, &responses) {
                 JoinAction::Participate => {
                     let history = history_to_adopt(&introduction, &responses);

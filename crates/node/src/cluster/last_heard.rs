@@ -74,13 +74,6 @@ impl LastHeard {
         *silent
     }
 
-    /// Returns the peers that have been silent for at least `limit`.
-    pub(crate) fn silent_for(&self, limit: Duration) -> Vec<NodeId> {
-        let peers = self.silent();
-        let silent = peers.iter().filter(|(_, silent)| **silent >= limit);
-        silent.map(|(peer, _)| *peer).collect()
-    }
-
     fn silent(&self) -> MutexGuard<'_, BTreeMap<NodeId, Duration>> {
         self.silent.lock()
     }
@@ -99,11 +92,10 @@ mod tests {
         let peers = LastHeard::new(Duration::from_secs(60));
         let tick = Duration::from_millis(100);
         peers.tick(NodeId(2), tick);
-        peers.tick(NodeId(2), tick);
-        assert_eq!(peers.silent_for(2 * tick), [NodeId(2)]);
+        assert_eq!(peers.tick(NodeId(2), tick), 2 * tick);
         assert_eq!(peers.reachable_for(NodeId(2)), Duration::ZERO);
         peers.heard(NodeId(2));
-        assert!(peers.silent_for(tick).is_empty());
+        assert_eq!(peers.tick(NodeId(2), tick), tick);
         assert!(peers.reachable_for(NodeId(2)) > Duration::ZERO);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{BATCH_FORMAT, Command, Feature, ProposerId, Response, Responses, ShardId};
+use raft_store::{BATCH_FORMAT, Command, ProposerId, Response, Responses, ShardId};
 
 use crate::base::clock;
 use crate::base::ticks;
@@ -120,10 +120,7 @@ async fn log_strategies(broker: &Broker, shard: ShardId) {
         return;
     };
     let wanted = &broker.config.mqtt.shared_strategies;
-    let change = replica.with_machine(|machine| {
-        let is_readable = Feature::Settings.is_in(machine.cluster_version());
-        machine.change_strategies(wanted).filter(|_| is_readable)
-    });
+    let change = replica.with_machine(|machine| machine.change_strategies(wanted));
     if let Some(change) = change.filter(|_| broker.serving().is_some())
         && propose_as_leader(broker, shard, &[change]).await.first() == Some(&Response::Done)
     {

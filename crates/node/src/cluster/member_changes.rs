@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_store::{Feature, Member, MemberTable, NodeId, Refusal, Response, ShardId};
+use raft_store::{Member, MemberTable, NodeId, Refusal, Response, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::members::set_members;
+use crate::cluster::migration::SERVING_VERSION_MIN;
+use crate::cluster::upgrade;
 use crate::config::Peer;
 
 /// Maximum cluster size. Every node stores every shard and votes in it.
@@ -55,8 +57,11 @@ impl Broker {
                 }) {
                     return Ok(());
                 }
-                self.require_version(Feature::Settings, "changing the membership")
-                    .await?;
+                // Older data may not support the command.
+                self.dispatch
+                    .routes
+                    .until(|| upgrade::version(self).active >= SERVING_VERSION_MIN)
+                    .await;
                 let command = [set_members(table.change, next)];
                 if let Ok(responses) = self.propose_idempotent(ShardId::ZERO, &command).await
                     && responses.first() != Some(&Response::Refused(Refusal::OtherMembers))

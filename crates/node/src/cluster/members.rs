@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raft_store::{Command, Feature, Member, MemberTable, NodeId, SetMembers, ShardId};
+use raft_store::{Command, Member, MemberTable, NodeId, SetMembers, ShardId};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::base::ticks;
@@ -221,18 +221,7 @@ async fn leave(broker: &Arc<Broker>) {
 }
 
 fn may_retire(broker: &Broker) -> bool {
-    let is_counted = broker.members().counted().any(|node| node == broker.node);
-    let leader = broker
-        .shards
-        .shard(ShardId::ZERO)
-        .and_then(raft_store::Shard::leader);
-    let fresh = broker.config.cluster.node_down_after;
-    // A leader of an earlier release stops counting a node only after its incarnation has ended.
-    let format = broker.reports.common_format(
-        leader.into_iter().filter(|node| *node != broker.node),
-        fresh,
-    );
-    !is_counted || (1..Feature::ClusterId.version()).contains(&format)
+    !broker.members().counted().any(|node| node == broker.node)
 }
 
 impl Broker {

@@ -13,7 +13,7 @@ use raft_store::storage::history::Provenance;
 use raft_store::transport::identify::{Identification, objection};
 use raft_store::transport::local_history::Relation;
 use raft_store::{
-    Command, Feature, IdentifyClient, IdentifyError, Introduction, NodeId, ReplicaId, ShardId,
+    Command, IdentifyClient, IdentifyError, Introduction, NodeId, ReplicaId, ShardId,
 };
 use tokio::time::sleep;
 
@@ -22,6 +22,7 @@ use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::join;
 use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::metrics::MEMBER_REPLACEMENTS_TOTAL;
 
 /// Interval between probes of an unresponsive peer.
@@ -56,7 +57,6 @@ pub(crate) async fn detect_duplicate_node(broker: Arc<Broker>) {
         let address = broker.address_of(broker.node).unwrap_or_default();
         match IdentifyClient::new(dialer, &address).ask(history).await {
             who @ Ok(_) => break Identification { address, who },
-            // A node of the first release cannot identify itself, so it counts as no response.
             Err(_) => sleep(PROBE_INTERVAL).await,
         }
     };
@@ -136,13 +136,6 @@ async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
     if !is_member {
         return None;
     }
-    let is_outdated = |who: &Introduction| !Feature::ClusterId.is_in(who.batch_format);
-    if own.history.provenance.history().is_some()
-        && relation.is_some()
-        && response.who.as_ref().is_ok_and(is_outdated)
-    {
-        return Some("runs a release without cluster IDs: upgrade its binary".to_owned());
-    }
     if let (Ok(who), Some(Relation::Empty | Relation::Same)) = (&response.who, relation) {
         let directory = match who.history.provenance {
             Provenance::Pending(directory) => Some(directory),
@@ -154,6 +147,9 @@ async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
         if who.joins {
             admit(broker, who.replica).await;
         }
+    }
+    if migration::is_unsupported(&response) {
+        return Some("runs a release before 0.2.0: upgrade its binary".to_owned());
     }
     let problem = response.problem(&own, peer);
     if problem.is_some() && has_moved(broker, peer, &own).await {
@@ -293,11 +289,7 @@ async fn admit(broker: &Broker, replica: ReplicaId) {
     };
     let (version, instead_of) =
         zero.with_machine(|machine| (machine.cluster_version(), machine.replica_of(node)));
-    if !Feature::LaterLogs.is_in(version) {
-        broker.upgrade.need(Feature::LaterLogs.version());
-        return;
-    }
-    if instead_of == replica {
+    if version < SERVING_VERSION_MIN || instead_of == replica {
         return;
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH);

@@ -12,7 +12,7 @@ pub(crate) async fn log_queue_limits(broker: &Broker, shard: ShardId) {
     let logged = broker.shards.shard(shard).and_then(|replica| {
         replica.with_machine(|machine| machine.maintains_queues().then(|| machine.queue_limits()))
     });
-    let Some(logged) = logged.filter(|_| broker.serving().is_some()) else {
+    let Some(logged) = logged.filter(|_| broker.leased().is_some()) else {
         return;
     };
     let logged_share = logged.and_then(|logged| logged.disk_share_bytes);

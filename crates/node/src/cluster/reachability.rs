@@ -5,7 +5,7 @@
 
 pub(crate) mod choice;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
@@ -18,9 +18,6 @@ use tokio::sync::Notify;
 use self::choice::{Matrix, Row};
 use crate::base::clock;
 use crate::base::proto::{DiskSpeed, NodeReport, ReachedPeer};
-
-/// The process id assumed for an earlier release, which reports none. It matches every process.
-pub(crate) const UNKNOWN_PROCESS: u64 = 0;
 
 /// What a node reports about itself in addition to the peers that it reaches.
 #[derive(Clone, Copy, Debug, Default)]
@@ -121,11 +118,11 @@ impl Reachability {
     }
 
     /// Returns whether the peer has responded to a heartbeat after `since`, a time of
-    /// [`clock::now`]. Responses from earlier releases do not count.
+    /// [`clock::now`].
     pub(crate) fn has_responded_since(&self, peer: NodeId, since: Duration) -> bool {
         let state = self.state();
         let last = state.responses.get(&peer);
-        last.is_some_and(|last| last.at > since && last.process != UNKNOWN_PROCESS)
+        last.is_some_and(|last| last.at > since)
     }
 
     /// Returns whether the last heartbeat or the last connection attempt to the peer failed.
@@ -194,11 +191,7 @@ impl Reachability {
     pub(crate) fn reports(&self) -> Vec<NodeReport> {
         let mut state = self.state();
         state.sequence = state.sequence.saturating_add(1);
-        // Each node derives the rows of earlier releases for itself.
-        let others = self
-            .recent(&state)
-            .filter(|(report, _)| report.process != UNKNOWN_PROCESS);
-        let others = others.map(|(report, age)| NodeReport {
+        let others = self.recent(&state).map(|(report, age)| NodeReport {
             age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
             ..report.clone()
         });
@@ -230,9 +223,7 @@ impl Reachability {
             };
             let at = clock::now().saturating_sub(Duration::from_millis(report.age_ms));
             let is_newer = match state.reports.get(&node) {
-                Some((known, _))
-                    if known.process == report.process && known.process != UNKNOWN_PROCESS =>
-                {
+                Some((known, _)) if known.process == report.process => {
                     report.sequence > known.sequence
                 }
                 Some((_, known_at)) => at >= *known_at,
@@ -295,9 +286,7 @@ impl Reachability {
         // A link to an earlier process of a node does not apply to the current one.
         let target = |reached: &ReachedPeer| {
             let (node, report) = reports.get_key_value(&node_of(reached.node)?)?;
-            let processes = [reached.process, report.process];
-            (reached.process == report.process || processes.contains(&UNKNOWN_PROCESS))
-                .then_some(*node)
+            (reached.process == report.process).then_some(*node)
         };
         let row = |report: &NodeReport| Row {
             reaches: report.reaches.iter().filter_map(target).collect(),
@@ -308,25 +297,5 @@ impl Reachability {
             .iter()
             .map(|(node, report)| (*node, row(report)))
             .collect()
-    }
-}
-
-/// Builds the row of a node of an earlier release, which reports only the peers that it has been
-/// unable to reach.
-pub(crate) fn report_of_earlier_release(
-    node: NodeId,
-    reaches: &BTreeSet<NodeId>,
-    serves: bool,
-) -> NodeReport {
-    let reached = |peer: &NodeId| ReachedPeer {
-        node: peer.0.into(),
-        ..ReachedPeer::default()
-    };
-    NodeReport {
-        node: node.0.into(),
-        votes: true,
-        serves,
-        reaches: reaches.iter().map(reached).collect(),
-        ..NodeReport::default()
     }
 }

@@ -22,6 +22,7 @@ use self::writes::Writes;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::health::Check;
+use crate::cluster::migration;
 use crate::cluster::partitions::{is_stalled, slow_write};
 use crate::delivery::waiter::CommandWaiter;
 
@@ -218,7 +219,8 @@ impl Broker {
                 "this node is slow or unsteady; avoiding leadership"
             );
         }
-        self.shards.set_reluctant(is_reluctant);
+        self.shards
+            .set_reluctant(is_reluctant || migration::obstacle(self).is_some());
         for shard in self.shards.iter() {
             shard.set_io_latency(seen.round_trip.unwrap_or_default(), seen.write);
         }

@@ -38,7 +38,7 @@ pub(crate) async fn purge(
     view: &SessionView,
 ) -> Result<(), PurgeError> {
     let shard = broker.shard_of(&view.client_id);
-    let Some(group) = group_of_queue(&view.client_id).filter(|_| local.routes.is_lending()) else {
+    let Some(group) = group_of_queue(&view.client_id) else {
         purge_in(broker, local, shard, view).await?;
         super::sinks::queue::replace(broker, &view.client_id).await;
         return Ok(());

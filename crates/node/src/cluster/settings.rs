@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::Utf8;
-use raft_store::{Command, Feature, Response, SettingChange, Settings, ShardId};
+use raft_store::{Command, Response, SettingChange, Settings, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::access;
@@ -18,7 +18,6 @@ use crate::base::audit;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::proposal::propose;
-use crate::cluster::upgrade;
 use crate::config::FirstUser;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::seen::Seen;
@@ -69,7 +68,7 @@ impl Broker {
     /// values from the current settings, and is called again if another change is committed first.
     ///
     /// # Errors
-    /// `change` fails, the settings limit is reached, the cluster version is too low, or the change
+    /// `change` fails, the settings limit is reached, or the change
     /// is not confirmed in time.
     pub(crate) async fn change_settings(
         &self,
@@ -94,8 +93,6 @@ impl Broker {
                 }
                 check_limits(&settings, &wanted)?;
                 let command = Command::SetSettings(changes(&settings, &wanted));
-                self.require_version(Feature::Settings, "changing users, ACL rules or traces")
-                    .await?;
                 // The command is not idempotent: a late duplicate would restore a removed user.
                 if matches!(
                     propose(&local, ShardId::ZERO, &command).await,
@@ -223,8 +220,7 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
     let Some(FirstUser { name, password }) = &broker.config.auth.first_user else {
         return;
     };
-    // Wait for an upgrade to be finalized instead of forcing it.
-    while broker.serving().is_none() || !Feature::Settings.is_in(upgrade::version(&broker).active) {
+    while broker.serving().is_none() {
         sleep(RETRY_DELAY).await;
     }
     let marker = users::first_user_setting();

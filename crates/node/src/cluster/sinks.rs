@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use codec::{ClientId, Message, Utf8};
 use parking_lot::Mutex;
-use raft_store::{Feature, ShardId, SinkQueue};
+use raft_store::SinkQueue;
 
 use self::queue::Queue;
 use crate::api::UnknownFields;
@@ -164,12 +164,7 @@ impl Broker {
             .sinks
             .iter()
             .any(|it| it.matches(&message.topic));
-        // An earlier release would send the stamp to its clients.
-        let is_supported = || {
-            let zero = self.shards.shard(ShardId::ZERO);
-            zero.is_some_and(|it| Feature::Sinks.is_in(it.overview().cluster_version))
-        };
-        if (is_taken || stamp::is_stamped(message)) && is_supported() {
+        if is_taken || stamp::is_stamped(message) {
             return Stamp::new(message.qos, publisher, user().as_deref()).into_properties();
         }
         Vec::new()

@@ -34,7 +34,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
     let mut recent = RecentSteps::default();
     while needs_step.wait_for(|is_needed| *is_needed).await.is_ok() {
         // Without a lease, each attempt could leave an entry in the log.
-        if !broker.leads(shard) || broker.serving().is_none() {
+        if !broker.leads(shard) || broker.leased().is_none() {
             sleep(RETRY_DELAY).await;
             continue;
         }
@@ -65,7 +65,7 @@ pub(crate) async fn log_layout(broker: &Broker, shard: ShardId) {
             machine.has(Feature::Layout) && machine.layout() != Some(wanted)
         })
     });
-    if !is_due || broker.serving().is_none() {
+    if !is_due || broker.leased().is_none() {
         return;
     }
     let responses = propose_as_leader(broker, shard, &[Command::SetLayout(wanted)]).await;

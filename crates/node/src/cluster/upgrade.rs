@@ -1,25 +1,24 @@
 //! Decides when the cluster version is raised.
 //!
 //! Raising it ends the rollback window. That happens after `cluster.upgrade_grace`, on
-//! `holdfast upgrade finalize`, or as far as a disk replacement requires, but never as a side
-//! effect of another command.
+//! `holdfast upgrade finalize`, or as far as the [`migration`] of older data requires, but never as a
+//! side effect of another command.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft_store::storage::history::{DirectoryId, History, Origin, Provenance};
-use raft_store::{BATCH_FORMAT, Command, Feature, Machine, NodeId, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Machine, NodeId, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
-use crate::base::thresholds::Threshold;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
+use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 
-/// How long a command waits for an imminent raise of the cluster version.
+/// How long `holdfast upgrade finalize` waits for the new cluster version.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -28,29 +27,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct Upgrade {
     /// The format that every member supports, and since when.
     common: Mutex<Option<(u32, Instant)>>,
-    /// The version that is raised without a grace period, once every member supports it.
-    needed: AtomicU32,
 }
 
 impl Upgrade {
-    /// Creates the upgrade state. `is_founder` is set if the node has just bootstrapped a cluster,
-    /// possibly with nodes of an earlier release.
-    pub(crate) fn new(is_founder: bool) -> Self {
-        Self {
-            common: Mutex::default(),
-            needed: AtomicU32::new(if is_founder {
-                Feature::Settings.version()
-            } else {
-                0
-            }),
-        }
-    }
-
-    /// Records that a member cannot participate below this version.
-    pub(crate) fn need(&self, version: u32) {
-        self.needed.fetch_max(version, Ordering::Relaxed);
-    }
-
     /// Records the format that every member supports, and returns the version that is due.
     fn settled(&self, format: u32, grace: Duration) -> u32 {
         let mut common = self.common.lock();
@@ -59,10 +38,7 @@ impl Upgrade {
             _ => Instant::now(),
         };
         *common = Some((format, since));
-        if since.elapsed() >= grace {
-            return format;
-        }
-        format.min(self.needed.load(Ordering::Relaxed))
+        if since.elapsed() >= grace { format } else { 0 }
     }
 }
 
@@ -71,13 +47,7 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
     let config = &broker.config.cluster;
     let format = broker
         .reports
-        .common_format(broker.peers().into_iter(), config.node_down_after)
-        .min(
-            Threshold::ClusterVersion
-                .get()
-                .try_into()
-                .unwrap_or(u32::MAX),
-        );
+        .common_format(broker.peers().into_iter(), config.node_down_after);
     // A node that was just stopped may be about to be rolled back.
     let is_failing = |peer| broker.reachability.is_failing(peer);
     let grace = if broker.peers().into_iter().any(is_failing) {
@@ -87,19 +57,20 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
     };
     let settled = broker.upgrade.settled(format, grace);
     // A cluster has nothing to roll back to below the release that gave it its ID.
-    match broker.shards.history().provenance() {
-        Provenance::Known(history) => settled
-            .max(Feature::ClusterId.version())
-            .max(history.first_version.min(format)),
-        Provenance::Unknown | Provenance::Pending(_) => settled,
+    let history = broker.shards.history().provenance();
+    let first_version = history.history().map_or(0, |it| it.first_version);
+    let due = settled.max(first_version.min(format));
+    if migration::may_start(broker) {
+        return due.max(SERVING_VERSION_MIN);
     }
+    if due < SERVING_VERSION_MIN { 0 } else { due }
 }
 
 /// Returns the commands that raise the version of shard 0 and commit the cluster ID with it.
 pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
     let mut commands = vec![Command::RaiseVersion { version }];
     let zero = broker.shards.shard(ShardId::ZERO);
-    let Some(zero) = zero.filter(|_| Feature::ClusterId.is_in(version)) else {
+    let Some(zero) = zero else {
         return commands;
     };
     let upgraded = |own: DirectoryId| {
@@ -146,7 +117,7 @@ impl Broker {
         }
     }
 
-    /// Returns the history of this node's cluster, or `None` until its upgrade is finalized.
+    /// Returns the history of this node's cluster, or `None` until older data is migrated.
     pub(crate) fn history(&self) -> Option<History> {
         let stored = self.shards.history().provenance().history().cloned();
         stored.or_else(|| {
@@ -154,39 +125,6 @@ impl Broker {
                 .shard(ShardId::ZERO)?
                 .with_machine(History::committed)
         })
-    }
-
-    /// Checks that the cluster version is at least `needed`. `operation` is named in the error.
-    ///
-    /// # Errors
-    /// The upgrade is not finalized, or this node cannot determine the version in time.
-    pub(crate) async fn require_version(
-        &self,
-        feature: Feature,
-        operation: &'static str,
-    ) -> Result<(), ChangeError> {
-        let needed = feature.version();
-        let checked = async {
-            loop {
-                let active = version(self).active;
-                if active >= needed {
-                    return Ok(());
-                }
-                // A node that does not serve may lag, and a new cluster is about to raise it.
-                let is_due =
-                    due_version(self).max(self.upgrade.needed.load(Ordering::Relaxed)) >= needed;
-                if self.serving().is_some() && !is_due {
-                    return Err(ChangeError::VersionTooLow {
-                        operation,
-                        needed,
-                        active,
-                    });
-                }
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        let unknown = |_| ChangeError::VersionUnconfirmed { operation, needed };
-        timeout(RAISE_TIMEOUT, checked).await.map_err(unknown)?
     }
 
     /// Raises the cluster version to the newest, and waits until every shard has it. With `force`,
@@ -278,19 +216,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_format_is_used_after_the_grace_period_or_when_a_member_needs_it() {
-        let (upgrade, grace) = (Upgrade::new(false), Duration::from_hours(1));
+    fn a_format_is_used_after_the_grace_period() {
+        let (upgrade, grace) = (Upgrade::default(), Duration::from_hours(1));
         assert_eq!(upgrade.settled(4, grace), 0);
         assert_eq!(upgrade.settled(4, Duration::ZERO), 4);
-        upgrade.need(Feature::LaterLogs.version());
-        assert_eq!(upgrade.settled(3, grace), 3);
-        assert_eq!(upgrade.settled(6, grace), 4, "no further than needed");
-        assert_eq!(Upgrade::new(true).settled(4, grace), 4);
     }
 
     #[test]
     fn a_rollback_of_one_member_restarts_the_grace_period() {
-        let (upgrade, grace) = (Upgrade::new(false), Duration::from_hours(1));
+        let (upgrade, grace) = (Upgrade::default(), Duration::from_hours(1));
         let since = |format| {
             upgrade.settled(format, grace);
             upgrade.common.lock().unwrap().1

@@ -305,16 +305,6 @@ fn outbox_target(
     OutboxTarget::Unplaced
 }
 
-/// Returns a target for an unplaced outbox item, or `None` if the group has no members.
-pub(crate) fn target_of_item(
-    local: &LocalIncarnation,
-    filter: &TopicFilter,
-    qos: Qos,
-) -> Option<OutboxTarget> {
-    let place = local.routes.pick_group_target(filter, qos, &[], None)?;
-    Some(outbox_target(local, filter, qos, place))
-}
-
 impl Broker {
     /// Returns the shard that stores the retained message of a topic.
     pub(crate) fn shard_of_topic(&self, topic: &TopicName) -> ShardId {

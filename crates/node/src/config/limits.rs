@@ -83,9 +83,9 @@ pub(crate) struct LimitsConfig {
 /// Where the queue of a session is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueStorage {
-    /// A transient session, or a hosted one before its cluster pages queues.
+    /// A transient session.
     Memory,
-    /// A hosted session whose queue is paged.
+    /// A hosted session.
     Disk,
 }
 

@@ -36,6 +36,8 @@ impl Admitted {
         connect: &Connect,
         origin: &Origin,
     ) -> Result<(), Refused> {
+        // A sink may have replaced the client's session during the login.
+        check_client_id(broker, connect, origin)?;
         let policy = broker.access();
         let method = login::method(&policy, connect, origin)?;
         let client_id = connect.client_id.as_str();
@@ -58,15 +60,31 @@ impl Admitted {
     }
 }
 
-/// Checks that the client ID is not one of the broker's own.
+/// Checks that the client ID is not one of the broker's own. A session that a client created before its ID
+/// was reserved for sinks still resumes, so this requires a node that serves and knows the sessions.
 ///
 /// # Errors
 /// The client ID is reserved.
-pub(super) fn check_client_id(connect: &Connect, origin: &Origin) -> Result<(), Refused> {
-    if reserved::is_reserved(connect.client_id.as_str()) && !origin.is_bridge {
-        return Err(Refused::of(RejectCause::ReservedClientId));
+pub(super) fn check_client_id(
+    broker: &Broker,
+    connect: &Connect,
+    origin: &Origin,
+) -> Result<(), Refused> {
+    let client_id = connect.client_id.as_str();
+    if !reserved::is_reserved(client_id) || origin.is_bridge {
+        return Ok(());
     }
-    Ok(())
+    if reserved::is_for_sinks(client_id)
+        && let Ok(client_id) = ClientId::new(client_id)
+        && let Some(shard) = broker.shards.shard(broker.shard_of(&client_id))
+        && shard.with_machine(|it| {
+            it.hosted_subscription_count(&client_id).is_some()
+                && it.sink_queue(&client_id).is_none()
+        })
+    {
+        return Ok(());
+    }
+    Err(Refused::of(RejectCause::ReservedClientId))
 }
 
 /// Checks the client ID against `mqtt.max_client_id_length`. A stored session with a longer ID still

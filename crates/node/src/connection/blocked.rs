@@ -12,7 +12,6 @@ use crate::connection::wire::READ_BYTES_MAX;
 use crate::delivery::connect_order::Ticket;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::Destination;
-use crate::delivery::shared::legacy::held::GroupKey;
 use crate::metrics::count;
 
 /// Bytes of a packet that a connection may read even when the buffer budget is exhausted.
@@ -32,8 +31,6 @@ pub(super) struct Gate {
     pub(super) earlier_messages: EarlierMessages,
     /// The destination that was full when this connection last added to it.
     pub(super) waits_for: Option<Destination>,
-    /// While the client's own group is full, the messages that it has settled minus those it has published.
-    pub(super) earned: Option<i32>,
     /// Per-client rate limits; `None` if unlimited.
     pub(super) rates: Option<Box<ClientRates>>,
     /// Makes later CONNECTs of this client wait until the packets that arrived with this CONNECT, or
@@ -54,7 +51,6 @@ impl Blocked {
             Self::Output => Some(Threshold::OutputBytes),
             Self::Outbox => Some(Threshold::OutboxBytes),
             Self::Queue(Destination::Peer(_)) => Some(Threshold::PeerQueueBytes),
-            Self::Queue(Destination::Shared(_)) => Some(Threshold::GroupHeldBytes),
             Self::Queue(Destination::Shard(_) | Destination::Subscribers(_))
             | Self::Retained
             | Self::FormerWills
@@ -79,7 +75,6 @@ impl Blocked {
             Self::InFlight => "in_flight",
             Self::Queue(Destination::Shard(_)) => "shard",
             Self::Queue(Destination::Peer(_)) => "peer",
-            Self::Queue(Destination::Shared(_)) => "shared",
             Self::Queue(Destination::Subscribers(_)) => "subscribers",
             Self::Outbox => "outbox",
             Self::Rate(_) => "rate",
@@ -229,7 +224,7 @@ impl Connection {
     /// Returns whether a reason lasts until a subscriber, possibly this client, has consumed messages.
     pub(super) fn waits_for_consumer(&self, blocked: Blocked) -> bool {
         match blocked {
-            Blocked::Queue(Destination::Shared(_) | Destination::Subscribers(_)) => true,
+            Blocked::Queue(Destination::Subscribers(_)) => true,
             Blocked::InFlight | Blocked::Retained => self.publishes.is_oldest_held(),
             Blocked::Output
             | Blocked::Queue(Destination::Shard(_) | Destination::Peer(_))
@@ -250,15 +245,6 @@ impl Connection {
     pub(super) fn wait_if_full(&mut self, destination: Destination) {
         if self.local.is_full(destination, &self.client.client_id) {
             self.gate.waits_for = Some(destination);
-        }
-    }
-
-    /// Pauses the publisher of a message for a group that is full. Pausing a member would stop the
-    /// acknowledgements that empty the group, so it may publish one message for each that it is sent.
-    pub(super) fn wait_for_group(&mut self, group: GroupKey, is_member: bool) {
-        if self.local.held.is_full(group) {
-            self.gate.waits_for = Some(Destination::Shared(group));
-            self.gate.earned = is_member.then(|| self.gate.earned.unwrap_or(0).saturating_sub(1));
         }
     }
 
@@ -309,21 +295,10 @@ impl Connection {
         let (local, gate) = (&self.local, &mut self.gate);
         gate.waits_for
             .take_if(|destination| !local.is_full(*destination, &self.client.client_id));
-        gate.earned = gate.earned.filter(|_| gate.waits_for.is_some());
-        // A worker publishes its result before it acknowledges the job.
-        let owed = i32::try_from(self.sender.unacknowledged()).unwrap_or(i32::MAX);
-        let has_credit = gate
-            .earned
-            .is_some_and(|earned| earned.saturating_add(owed) > 0);
         let peer = local.overfull_peer().map(Destination::Peer);
         match gate.waits_for {
             Some(Destination::Shard(_) | Destination::Peer(_)) => (gate.waits_for, None),
-            Some(Destination::Shared(group)) if has_credit && !local.held.is_overfull(group) => {
-                (peer, None)
-            }
-            Some(Destination::Shared(_) | Destination::Subscribers(_)) | None => {
-                (peer, gate.waits_for)
-            }
+            Some(Destination::Subscribers(_)) | None => (peer, gate.waits_for),
         }
     }
 }

@@ -55,8 +55,7 @@ pub(crate) async fn accept(
     {
         return fail(wire, connect, &origin, failure).await;
     }
-    let admitted = check_client_id(connect, &origin);
-    let mut negotiated = match admitted.and_then(|()| Negotiated::new(&broker, connect, &origin)) {
+    let mut negotiated = match Negotiated::new(&broker, connect, &origin) {
         Ok(negotiated) => negotiated,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
@@ -64,6 +63,7 @@ pub(crate) async fn accept(
         .current_policy(&broker, login::claimed(connect))
         .await;
     let checked = policy.and_then(|policy| {
+        check_client_id(&broker, connect, &origin)?;
         check_client_id_length(&broker, connect, &origin)?;
         load::check_pressure(&broker, connect, &origin)?;
         Ok((login::method(&policy, connect, &origin)?, policy))

@@ -197,9 +197,7 @@ impl Connection {
         stored: &StoredMessage,
         transmission: Transmission,
     ) -> Result<(), End> {
-        let is_declined = packet_id.is_some()
-            && transmission.may_decline(delivery)
-            && self.local.routes.is_lending();
+        let is_declined = packet_id.is_some() && transmission.may_decline(delivery);
         if !is_declined {
             self.client
                 .message_dropped(&stored.message.topic, LossCause::TooLarge);
@@ -284,7 +282,6 @@ impl Connection {
                         reason_code,
                     });
                 }
-                Of::Released { body } => self.shared_done(body),
                 // The publisher has already been acknowledged, so disconnect the subscriber rather than
                 // drop the message silently.
                 Of::Rejected | Of::DisconnectQueueFull => {
@@ -294,6 +291,7 @@ impl Connection {
                 Of::Dropped { cause } => count::dropped_by_session(cause),
                 Of::Queued { .. }
                 | Of::Completed { .. }
+                | Of::Released { .. }
                 | Of::Reassign { .. }
                 | Of::Received { .. }
                 | Of::ReceiveMaximumExceeded
@@ -330,8 +328,9 @@ impl Connection {
         stored: &StoredMessage,
         transmission: Transmission,
     ) -> bool {
-        let unstamped = stamp::unstamped(&stored.message)
-            .filter(|_| !self.client.client_id.as_str().starts_with(SINK_PREFIX));
+        let is_sink =
+            self.client.origin.is_bridge && self.client.client_id.as_str().starts_with(SINK_PREFIX);
+        let unstamped = stamp::unstamped(&stored.message).filter(|_| !is_sink);
         let (message, version) = (
             unstamped.as_ref().unwrap_or(&stored.message),
             self.client.version,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{Timestamp, TopicFilter, TopicName};
-use raft_store::{Feature, Machine, Shard};
+use raft_store::{Machine, Shard};
 use session::sender::{self, Bounds, Extent, Facts, Input, Output};
 use session::{Body, Lookahead, StoredMessage};
 use tokio::task::block_in_place;
@@ -120,18 +120,16 @@ impl Facts for ConnectionFacts<'_> {
     }
 
     fn may_widen(&self) -> bool {
-        self.holds(|it| it.has(Feature::Windows))
+        self.shard().is_some()
     }
 
     fn may_look_ahead(&self) -> bool {
         let connection = self.client.holder.connection;
-        self.broker.limits().lookahead
-            && self.holds(|it| it.has(Feature::Lookahead))
-            && !self.local.registry.is_member(connection)
+        self.broker.limits().lookahead && !self.local.registry.is_member(connection)
     }
 
     fn is_lending(&self) -> bool {
-        self.local.routes.is_lending()
+        true
     }
 
     fn may_receive(&self, topic: &TopicName) -> bool {

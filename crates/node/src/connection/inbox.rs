@@ -10,11 +10,9 @@ use std::num::NonZeroU64;
 use raft_store::{QueueExtent, Refusal, Response};
 use session::sender::{Input, Live};
 
-use crate::base::proto::SharedOutcomeKind;
 use crate::connection::Connection;
 use crate::connection::deliver::live;
 use crate::connection::end::End;
-use crate::connection::legacy::shared_of;
 use crate::connection::retained::Barrier;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::backlog::Backlog;
@@ -156,36 +154,24 @@ impl Connection {
         }
     }
 
-    /// Removes the unprocessed mail that `is_wanted` selects, and returns it in order.
-    pub(super) fn extract_mail(&mut self, is_wanted: impl Fn(&Mail) -> bool) -> Vec<Mail> {
+    /// Removes the unprocessed mail, and returns it in order.
+    pub(super) fn extract_mail(&mut self) -> Vec<Mail> {
         self.collect_mail();
-        let (inbox, mut wanted) = (&mut self.inbox, Vec::new());
-        for (after, piece) in mem::take(&mut inbox.deliveries) {
-            match is_wanted(&piece) {
-                true => wanted.push(piece),
-                false => inbox.deliveries.push_back((after, piece)),
-            }
-        }
-        let (later, kept): (VecDeque<_>, _) = inbox.mail.drain(..).partition(is_wanted);
-        inbox.mail = kept;
-        wanted.extend(later);
-        wanted.iter().for_each(|piece| self.record_taken(piece));
-        wanted
+        let deliveries = self.inbox.deliveries.drain(..).map(|(_, piece)| piece);
+        let mail = Vec::from_iter(deliveries.chain(self.inbox.mail.drain(..)));
+        mail.iter().for_each(|piece| self.record_taken(piece));
+        mail
     }
 
-    /// Processes only the results of the client's own packets. Other mail is returned or dropped,
-    /// because the client has disconnected.
+    /// Processes only the results of the client's own packets. Other mail is dropped, because the client
+    /// has disconnected.
     pub(super) fn take_responses(&mut self) -> Result<(), End> {
-        let (mut result, mut returned) = (Ok(()), Vec::new());
-        for piece in self.extract_mail(|_| true) {
-            if result.is_ok() && piece.is_about_own_packets() {
-                result = self.on_mail(piece, self.requests.last_tag);
-            } else {
-                returned.extend(shared_of(piece));
+        for piece in self.extract_mail() {
+            if piece.is_about_own_packets() {
+                self.on_mail(piece, self.requests.last_tag)?;
             }
         }
-        self.give_back(returned, SharedOutcomeKind::Returned);
-        result
+        Ok(())
     }
 
     /// Reports the number of unsent live messages and the socket buffer sizes to the mailbox.
@@ -285,7 +271,6 @@ impl Connection {
                 since,
             } => self.feed_and_send(live(delivery, granted, after), since),
             Mail::Loan(lent) => self.on_loan(&lent.0, &lent.1),
-            Mail::LiveShared(shared) => self.on_live_shared(*shared),
             Mail::Shared { tag, outcome } => self
                 .publishes
                 .shared(tag, outcome, self.broker.reports_full_queues())

@@ -43,8 +43,7 @@ pub(super) enum Blocked {
     /// found to be stuck (`delivery/backlog.rs`).
     InFlight,
     /// A queue that the connection adds to is full. Ends when its shard or peer takes from it, or the peer
-    /// is declared down. The queue for subscribers shrinks like [`Self::InFlight`]. That of a group
-    /// shrinks when members take its messages, and a member that is paused gives up its share.
+    /// is declared down. The queue for subscribers shrinks like [`Self::InFlight`].
     Queue(Destination),
     /// A shard's outbox or its pending fan-outs are full. Ends when the leader has forwarded them.
     Outbox,

@@ -66,9 +66,10 @@ impl Connection {
         // No task can find this connection's mailbox after this.
         self.local.registry.close(self.client.holder.connection);
         self.gate.ticket = None;
-        // Returning its shared messages ends a transient session, which then has no filters to retract.
         self.session_store.leave(&self.local);
-        self.return_shared();
+        for piece in self.extract_mail() {
+            self.retained.record_late_barrier(&piece);
+        }
         self.mailbox.abandon();
         let recorded_end = self.recorded_end(&end);
         let Self {

@@ -65,7 +65,7 @@ impl Connection {
         changed: impl Iterator<Item = &'a TopicFilter>,
     ) {
         let mut changed = changed.filter(|it| suspended::names_group(it)).peekable();
-        if changed.peek().is_none() || !self.local.routes.is_lending() {
+        if changed.peek().is_none() {
             return;
         }
         let is_hosted = matches!(self.session_store, SessionStore::Hosted(_));
@@ -100,11 +100,6 @@ impl Connection {
 
     /// Ends a pass: reports what it has changed, and what the node has observed of the member.
     pub(super) fn settle_membership(&mut self) {
-        if self.mailbox.member.must_review() {
-            let filters = self.local.registry.filters(self.client.holder.connection);
-            self.review_membership_for(filters.iter());
-            self.mailbox.member.clear_review();
-        }
         let Some(membership) = &mut self.membership else {
             return;
         };

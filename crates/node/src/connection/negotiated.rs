@@ -168,7 +168,7 @@ impl Negotiated {
     ) -> raft_store::Connect {
         let author = |will| WillAuthor::new(&admitted.principal, origin, &admitted.policy, will);
         let limits = broker.limits().of_session(
-            broker.queue_storage(&self.client_id),
+            QueueStorage::Disk,
             broker.config.mqtt.receive_maximum,
             connect.version == ProtocolVersion::V5,
         );

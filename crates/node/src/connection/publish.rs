@@ -223,11 +223,8 @@ impl Connection {
                 }
             });
             let (publisher, epoch) = (self.client.client_id.clone(), self.client.epoch);
-            let is_member = self.session_store.is_live_member(&filter);
             let shared = SharedMessage::published(publisher, epoch, filter, message, waiter);
-            let (group, place) = (shared.group, self.local.balanced(&shared, place));
             self.local.share(shared, place);
-            self.wait_for_group(group, is_member);
             match place {
                 Some(GroupTarget::Shard(shard)) => self.wait_if_full(Destination::Shard(shard)),
                 Some(GroupTarget::Node(node)) => self.shared_with(node),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use codec::{PacketId, TopicFilter};
+use codec::PacketId;
 use raft_store::{Acknowledgement, QueueExtent, Shard};
 use session::Session;
 
@@ -70,14 +70,6 @@ impl SessionStore {
         match self {
             Self::Hosted(hosted) => hosted.awaiting_pubrel.contains(&packet_id),
             Self::Transient(_) => false,
-        }
-    }
-
-    /// Returns whether the session is a member of this group whose messages wait in memory.
-    pub(super) fn is_live_member(&self, group: &TopicFilter) -> bool {
-        match self {
-            Self::Hosted(_) => false,
-            Self::Transient(session) => session.subscription(group).is_some(),
         }
     }
 

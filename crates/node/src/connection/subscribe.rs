@@ -210,9 +210,7 @@ impl Connection {
         if is_client && filter.has_wildcards() && !config.wildcard_subscriptions {
             return self.reject_filter(filter, NO_WILDCARDS);
         }
-        let lacks_queue = filter.is_shared()
-            && self.local.routes.is_lending()
-            && group_queue_id(filter).is_none();
+        let lacks_queue = filter.is_shared() && group_queue_id(filter).is_none();
         if lacks_queue || (is_client && !config.accepts_topic(filter.as_str())) {
             let cause = Row {
                 reason_code: ReasonCode::TopicFilterInvalid,

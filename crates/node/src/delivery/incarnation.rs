@@ -23,7 +23,6 @@ use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
 use crate::delivery::routes::{Announcements, RouteMap};
 use crate::delivery::seen::AwaitingSeen;
-use crate::delivery::shared::legacy::held::{GroupKey, HeldShared};
 use crate::delivery::waiter::CommandWaiter;
 
 /// Identifies one incarnation of one node.
@@ -42,8 +41,6 @@ pub(crate) enum Destination {
     Shard(ShardId),
     /// The live stream to a peer.
     Peer(NodeId),
-    /// The messages that this incarnation holds for the members of a shared subscription.
-    Shared(GroupKey),
     /// The subscribers on a node, which has paused the publisher.
     Subscribers(NodeId),
 }
@@ -57,8 +54,6 @@ pub(crate) struct LocalIncarnation {
     pub(crate) routes: Arc<RouteMap>,
     /// The clients' connections on this node.
     pub(crate) registry: Registry,
-    /// Messages that members of shared subscriptions have not acknowledged.
-    pub(crate) held: HeldShared,
     /// The streams to the peers.
     pub(crate) links: Links,
     /// Cluster name, sent when a stream to a peer is opened.
@@ -107,7 +102,6 @@ impl LocalIncarnation {
             id,
             routes: Arc::clone(routes),
             registry: Registry::new(budget),
-            held: HeldShared::default(),
             links: Links::default(),
             cluster: cluster.to_owned(),
             dialer: forwarder.dialer().clone(),
@@ -168,7 +162,6 @@ impl LocalIncarnation {
         match destination {
             Destination::Shard(shard) => self.proposer(shard).is_some_and(|queue| queue.is_full()),
             Destination::Peer(peer) => self.links.get(&peer).is_some_and(|queue| queue.is_full()),
-            Destination::Shared(group) => self.held.is_full(group),
             Destination::Subscribers(node) if node == self.id.node => {
                 self.registry.debts.paused.contains(client_id)
             }
@@ -199,7 +192,6 @@ impl LocalIncarnation {
                     link.ready().await;
                 }
             }
-            Destination::Shared(group) => self.held.ready(group).await,
             Destination::Subscribers(node) if node == self.id.node => {
                 self.registry.debts.paused.resumed(client_id).await;
             }

@@ -7,7 +7,7 @@ use session::{Body, Delivery, Resend, Subscription};
 use tokio::time::Instant;
 
 use crate::delivery::backlog::Backlog;
-use crate::delivery::shared::{ShareResult, SharedOrigin};
+use crate::delivery::shared::ShareResult;
 
 /// A message for a connection's task.
 #[derive(Debug)]
@@ -94,8 +94,6 @@ pub(crate) enum Mail {
         /// When the message arrived, if a client of this node published it.
         since: Option<Instant>,
     },
-    /// A shared subscription message for this member. Its origin holds it until it is settled.
-    LiveShared(Box<SharedDelivery>),
     /// A job of a shared subscription, and its message in shard 0.
     Loan(Box<(Loan, Body)>),
     /// The outcome of a message that the connection published to a shared subscription.
@@ -181,7 +179,6 @@ impl Mail {
             | Self::SendPubrel { .. }
             | Self::Loan(_)
             | Self::Live { .. }
-            | Self::LiveShared(_)
             | Self::Close(_) => 0,
         }
     }
@@ -204,8 +201,7 @@ impl Mail {
             | Self::Send { .. }
             | Self::SendPubrel { .. }
             | Self::Loan(_)
-            | Self::Live { .. }
-            | Self::LiveShared(_) => false,
+            | Self::Live { .. } => false,
         }
     }
 
@@ -232,7 +228,6 @@ impl Mail {
             | Self::QueueEmptied
             | Self::SendPubrel { .. }
             | Self::Live { .. }
-            | Self::LiveShared(_)
             | Self::Shared { .. }
             | Self::Close(_) => {}
         }
@@ -242,7 +237,6 @@ impl Mail {
     pub(crate) fn backlog(&self) -> Backlog {
         let delivery = match self {
             Self::Live { delivery, .. } => delivery,
-            Self::LiveShared(shared) => &shared.delivery,
             Self::Answer { .. }
             | Self::Received { .. }
             | Self::Held { .. }
@@ -260,13 +254,4 @@ impl Mail {
         };
         Backlog::of_one(delivery.charged_bytes())
     }
-}
-
-/// A message for one member of a shared subscription.
-#[derive(Debug)]
-pub(crate) struct SharedDelivery {
-    /// The member's copy of the message.
-    pub(crate) delivery: Delivery,
-    /// The incarnation that holds the message.
-    pub(crate) origin: SharedOrigin,
 }

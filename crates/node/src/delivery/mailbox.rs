@@ -29,7 +29,7 @@ use crate::delivery::progress::Progress;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 
-pub(crate) use crate::delivery::mail::{Mail, SharedDelivery};
+pub(crate) use crate::delivery::mail::Mail;
 
 /// Live messages that may be queued for a connection even when the node's budget is exhausted. A
 /// connection that keeps up does not exceed this.
@@ -214,24 +214,6 @@ impl Mailbox {
             self.push(Mail::Close(CloseReason::QueueFull));
         }
         outcome
-    }
-
-    /// Queues a shared subscription message. A full mailbox does not close the connection, because
-    /// another member may have capacity.
-    pub(crate) fn push_shared(self: &Arc<Self>, shared: SharedDelivery) -> LiveOutcome {
-        let qos = shared.delivery.qos;
-        self.member.add_unsettled();
-        let outcome = self.push_bounded(Mail::LiveShared(Box::new(shared)), qos);
-        if matches!(outcome, LiveOutcome::Full(_)) {
-            self.member.remove_unsettled();
-        }
-        outcome
-    }
-
-    /// Makes the connection return the shared subscription messages that it has not sent.
-    pub(crate) fn request_return(&self) {
-        self.member.request_return();
-        self.interrupt();
     }
 
     fn push_bounded(self: &Arc<Self>, mail: Mail, qos: Qos) -> LiveOutcome {

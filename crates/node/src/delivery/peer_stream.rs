@@ -63,10 +63,6 @@ struct Queue {
     ended: Incarnation,
     /// The newest incarnation of the peer that has accepted a stream.
     reached: Incarnation,
-    /// Whether `to` has announced a drain, and so takes no shared messages back.
-    is_draining: bool,
-    /// Sequence number of the newest item that returns a shared message.
-    last_return: u64,
     last_sequence: u64,
     items: VecDeque<Waiting>,
     bytes: usize,
@@ -185,44 +181,7 @@ impl Link {
         bytes: usize,
         waiter: Option<LiveWaiter>,
     ) -> Option<Sent> {
-        self.enqueue(self.lock(), kind, bytes, waiter)
-    }
-
-    /// Queues an item that returns a shared message to incarnation `to`. Returns `None` if that is
-    /// draining or has ended.
-    pub(crate) fn send_return(
-        &self,
-        to: Incarnation,
-        kind: ItemKind,
-        bytes: usize,
-    ) -> Option<Sent> {
         let mut queue = self.lock();
-        if queue.to != Some(to) || queue.is_draining {
-            return None;
-        }
-        queue.last_return = queue.last_sequence.saturating_add(1);
-        self.enqueue(queue, kind, bytes, None)
-    }
-
-    /// Records whether that incarnation of the peer is draining. Returns whether it has yet to receive
-    /// a returned message.
-    pub(crate) fn record_draining(&self, incarnation: Incarnation, is_draining: bool) -> bool {
-        let mut queue = self.lock();
-        if queue.to != Some(incarnation) {
-            return false;
-        }
-        queue.is_draining = is_draining;
-        let first = queue.items.front();
-        first.is_some_and(|first| first.item.sequence <= queue.last_return)
-    }
-
-    fn enqueue(
-        &self,
-        mut queue: MutexGuard<'_, Queue>,
-        kind: ItemKind,
-        bytes: usize,
-        waiter: Option<LiveWaiter>,
-    ) -> Option<Sent> {
         let Some(to) = queue.to else {
             drop(queue);
             if let Some(waiter) = waiter {
@@ -267,12 +226,6 @@ impl Link {
     /// Returns the peer incarnation that items are sent to.
     pub(crate) fn peer_incarnation(&self) -> Option<Incarnation> {
         self.lock().to
-    }
-
-    /// Returns whether that incarnation of the peer has ended.
-    pub(crate) fn has_ended(&self, incarnation: Incarnation) -> bool {
-        let queue = self.lock();
-        queue.ended >= incarnation || queue.to > Some(incarnation)
     }
 
     /// Returns whether that incarnation of the peer, or a later one, has accepted a stream.
@@ -513,23 +466,6 @@ mod tests {
         assert!(link.received(later).now_or_never().is_none());
         link.end(Incarnation(7));
         assert!(link.received(later).now_or_never().is_some());
-    }
-
-    #[test]
-    fn a_draining_peer_gets_no_returns_and_learns_of_those_on_their_way() {
-        let (link, peer) = (Link::new(NodeId(2)), Incarnation(7));
-        link.restart(peer, || vec![item()]);
-        assert!(!link.record_draining(peer, false));
-        assert!(link.send_return(Incarnation(6), item(), 1).is_none());
-        assert!(link.send_return(peer, item(), 1).is_some());
-        link.send(item(), 1, None);
-        assert!(link.record_draining(peer, true));
-        assert!(link.send_return(peer, item(), 1).is_none());
-        link.acknowledged(peer, 2, &[]);
-        assert!(!link.record_draining(peer, true));
-        link.restart(Incarnation(8), Vec::new);
-        assert!(!link.record_draining(peer, true));
-        assert!(link.send_return(Incarnation(8), item(), 1).is_some());
     }
 
     #[test]

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use codec::{ClientId, Message, Qos, Timestamp, TopicFilter, TopicName};
+use codec::{ClientId, Message, Timestamp, TopicFilter, TopicName};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 use raft_store::{ConnectionId, Epoch};
 use router::{Router, SharedTable};
-use session::{StoredMessage, Subscription, effective_qos};
+use session::{StoredMessage, Subscription};
 use tokio::time::Instant;
 
 use crate::delivery::budget::{BufferBudget, LARGE_BYTES};
@@ -64,14 +64,6 @@ struct LiveConnection {
     /// Whether the session is hosted in a shard, which then delivers at effective QoS 1 and 2.
     hosted: bool,
     mailbox: Arc<Mailbox>,
-}
-
-impl LiveConnection {
-    /// Returns whether this member receives a shared subscription message through its node. A
-    /// hosted session receives effective QoS 1 and 2 from its shard instead.
-    fn takes_shared(&self, published: Qos, granted: Qos) -> bool {
-        !self.hosted || effective_qos(published, granted) == Qos::AtMostOnce
-    }
 }
 
 /// A message on the live plane.
@@ -269,17 +261,6 @@ impl Registry {
         };
         live.version = live.version.wrapping_add(1);
         replaced.is_some()
-    }
-
-    /// Returns the filters of a connection.
-    pub(crate) fn filters(&self, connection: ConnectionId) -> BTreeSet<TopicFilter> {
-        let live = self.live.read();
-        let ordinary = live.router.subscriptions(&connection);
-        let shared = live.shared.groups_of(&connection);
-        ordinary
-            .map(|(filter, _)| filter.clone())
-            .chain(shared.map(|filter| TopicFilter::clone(filter)))
-            .collect()
     }
 
     /// Returns the number of a connection's unshared subscriptions that match a topic.

@@ -15,7 +15,7 @@ use router::{Affinity, RouteTable, Strategies};
 use tokio::sync::{Notify, watch};
 
 use crate::delivery::seen::Seen;
-use crate::delivery::shared_choice::{GroupMembers, GroupTarget, SharedRoute, SharedRoutes};
+use crate::delivery::shared_choice::{GroupTarget, SharedRoute, SharedRoutes};
 
 thread_local! {
     /// Reusable buffer for the targets of one message; empty between uses.
@@ -153,11 +153,6 @@ impl RouteMap {
         routes
     }
 
-    /// Returns whether shared subscriptions lend their messages from queues in shard 0.
-    pub(crate) fn is_lending(&self) -> bool {
-        self.tables.read().shared.is_lending
-    }
-
     /// Picks a target that is not in `tried` for a shared subscription message.
     pub(crate) fn pick_group_target(
         &self,
@@ -171,7 +166,7 @@ impl RouteMap {
     }
 
     /// Returns the shards and nodes that have members of a group, with the number at each.
-    pub(crate) fn group_members(&self, filter: &TopicFilter) -> GroupMembers {
+    pub(crate) fn group_members(&self, filter: &TopicFilter) -> u64 {
         self.tables.read().shared.members(filter)
     }
 
@@ -181,6 +176,7 @@ impl RouteMap {
         &self,
         effects: impl Iterator<Item = &'a Effect> + Clone,
     ) -> bool {
+        // A peer of 0.2.0 lists the start of the queues as a change, which a lease then waits for.
         let is_route = |effect: &Effect| {
             matches!(
                 effect,
@@ -199,8 +195,6 @@ impl RouteMap {
                     tables.add(filter, *target);
                 } else if let Effect::RouteRemoved { filter, target } = effect {
                     tables.remove(filter, *target);
-                } else if *effect == Effect::LendingStarted {
-                    tables.shared.is_lending = true;
                 }
             }
         }

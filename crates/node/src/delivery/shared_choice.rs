@@ -1,7 +1,5 @@
-//! Chooses the target of a shared subscription message: for each group, one shard or node that has
-//! members, as far as this node knows.
-//!
-//! A chosen target may no longer have a member. It then reports that, and another one is picked.
+//! Chooses the target of a shared subscription message: shard 0 at QoS 1 and 2, and at QoS 0 a node that
+//! has members, as far as this node knows.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +11,7 @@ use router::{Affinity, Members, SharedTable, choose};
 /// A shard or node that can deliver a message to one of its members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum GroupTarget {
-    /// A shard, for a persistent session granted QoS 1 or 2.
+    /// The shard that has the queue of the group.
     Shard(ShardId),
     /// A node, for one of its connections.
     Node(NodeId),
@@ -28,25 +26,6 @@ pub(crate) struct SharedRoute {
     pub(crate) place: Option<GroupTarget>,
 }
 
-/// The connected members of a group that receive QoS 1 and 2.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupMembers {
-    /// The number at each node that receive them on the live plane.
-    pub(crate) by_node: Vec<(NodeId, u64)>,
-    /// The number of those that receive them from a shard.
-    pub(crate) persistent: u64,
-}
-
-impl GroupMembers {
-    pub(crate) fn count(&self) -> u64 {
-        self.persistent.saturating_add(self.on_live_plane())
-    }
-
-    pub(crate) fn on_live_plane(&self) -> u64 {
-        self.by_node.iter().map(|(_, members)| members).sum()
-    }
-}
-
 /// How to choose among the eligible targets.
 #[derive(Clone, Copy)]
 enum Choice {
@@ -59,8 +38,6 @@ enum Choice {
 pub(crate) struct SharedRoutes {
     table: SharedTable<RouteTarget, u32>,
     rotation: AtomicU64,
-    /// Whether shard 0 queues the QoS 1 and 2 messages of all groups.
-    pub(super) is_lending: bool,
 }
 
 impl SharedRoutes {
@@ -95,9 +72,7 @@ impl SharedRoutes {
         self.table.for_each_group(topic, |filter, members| {
             routes.push(SharedRoute {
                 filter: Arc::clone(filter),
-                place: self
-                    .queue(qos)
-                    .or_else(|| pick(&counted(members), qos, &[], self.choice(affinity(filter)))),
+                place: self.target(members, qos, &[], || affinity(filter)),
             });
         });
         routes
@@ -111,30 +86,32 @@ impl SharedRoutes {
         tried: &[GroupTarget],
         affinity: Option<Affinity>,
     ) -> Option<GroupTarget> {
-        if let Some(queue) = self.queue(qos) {
-            return (!tried.contains(&queue)).then_some(queue);
-        }
-        let members = counted(self.table.members(filter));
-        pick(&members, qos, tried, self.choice(affinity))
+        self.target(self.table.members(filter), qos, tried, || affinity)
     }
 
-    /// Counts the connected members of a group.
-    pub(crate) fn members(&self, filter: &TopicFilter) -> GroupMembers {
-        let mut members = GroupMembers::default();
-        for (target, count) in self.table.members(filter).iter() {
-            match target {
-                RouteTarget::Node(node) => members.by_node.push((*node, u64::from(*count))),
-                RouteTarget::ConnectedShard(_) => members.persistent += u64::from(*count),
-                RouteTarget::Shard(_)
-                | RouteTarget::NodeAtMostOnce(_)
-                | RouteTarget::GroupQueue(_) => {}
-            }
-        }
-        members
+    /// Counts the connected members of a group that receive QoS 1 and 2.
+    pub(crate) fn members(&self, filter: &TopicFilter) -> u64 {
+        let members = self.table.members(filter);
+        let connected = members.iter().filter(|(target, _)| {
+            matches!(
+                target,
+                RouteTarget::Node(_) | RouteTarget::ConnectedShard(_)
+            )
+        });
+        connected.map(|(_, count)| u64::from(*count)).sum()
     }
 
-    fn queue(&self, qos: Qos) -> Option<GroupTarget> {
-        (self.is_lending && qos != Qos::AtMostOnce).then_some(GroupTarget::Shard(ShardId::ZERO))
+    fn target(
+        &self,
+        members: Members<'_, RouteTarget, u32>,
+        qos: Qos,
+        tried: &[GroupTarget],
+        affinity: impl FnOnce() -> Option<Affinity>,
+    ) -> Option<GroupTarget> {
+        if qos != Qos::AtMostOnce {
+            return Some(GroupTarget::Shard(ShardId::ZERO));
+        }
+        pick(&counted(members), tried, self.choice(affinity()))
     }
 
     fn choice(&self, affinity: Option<Affinity>) -> Choice {
@@ -150,61 +127,18 @@ fn counted(members: Members<'_, RouteTarget, u32>) -> Vec<(RouteTarget, u32)> {
         .collect()
 }
 
-/// Picks the target for a message. At QoS 0, only connected members count. At QoS 1 and 2,
-/// connected members come first, with equal probability, and offline persistent sessions are the
-/// last resort (DESIGN section 6). For a declared group, they always go to a shard: that of a
-/// connected persistent member, or else that of the group's queue.
+/// Picks a node for a QoS 0 message, so that each connected member is equally likely.
 fn pick(
     members: &[(RouteTarget, u32)],
-    qos: Qos,
     tried: &[GroupTarget],
     choice: Choice,
 ) -> Option<GroupTarget> {
-    let connected = |target: RouteTarget| match target {
-        RouteTarget::Node(node) => Some(GroupTarget::Node(node)),
-        RouteTarget::NodeAtMostOnce(node) if qos == Qos::AtMostOnce => {
+    let target_of = |target: RouteTarget| match target {
+        RouteTarget::Node(node) | RouteTarget::NodeAtMostOnce(node) => {
             Some(GroupTarget::Node(node))
         }
-        RouteTarget::ConnectedShard(shard) if qos != Qos::AtMostOnce => {
-            Some(GroupTarget::Shard(shard))
-        }
-        RouteTarget::NodeAtMostOnce(_)
-        | RouteTarget::ConnectedShard(_)
-        | RouteTarget::Shard(_)
-        | RouteTarget::GroupQueue(_) => None,
+        RouteTarget::ConnectedShard(_) | RouteTarget::Shard(_) | RouteTarget::GroupQueue(_) => None,
     };
-    let persistent = |target: RouteTarget| match target {
-        RouteTarget::Shard(shard) if qos != Qos::AtMostOnce => Some(GroupTarget::Shard(shard)),
-        RouteTarget::Shard(_)
-        | RouteTarget::Node(_)
-        | RouteTarget::NodeAtMostOnce(_)
-        | RouteTarget::GroupQueue(_)
-        | RouteTarget::ConnectedShard(_) => None,
-    };
-    let queue = members.iter().find_map(|(target, _)| {
-        let RouteTarget::GroupQueue(shard) = target else {
-            return None;
-        };
-        (qos != Qos::AtMostOnce).then_some(GroupTarget::Shard(*shard))
-    });
-    if queue.is_some() {
-        // A node is no target even if every queue is full: it would hold the only copy in memory.
-        let stored = |target: RouteTarget| {
-            connected(target).filter(|place| matches!(place, GroupTarget::Shard(_)))
-        };
-        return pick_weighted(members, stored, tried, choice)
-            .or_else(|| queue.filter(|queue| !tried.contains(queue)));
-    }
-    pick_weighted(members, connected, tried, choice)
-        .or_else(|| pick_weighted(members, persistent, tried, choice))
-}
-
-fn pick_weighted(
-    members: &[(RouteTarget, u32)],
-    target_of: impl Fn(RouteTarget) -> Option<GroupTarget>,
-    tried: &[GroupTarget],
-    choice: Choice,
-) -> Option<GroupTarget> {
     let candidates = members.iter().filter_map(|(target, count)| {
         target_of(*target).filter(|place| !tried.contains(place))?;
         Some((*target, usize::try_from(*count).unwrap_or(usize::MAX)))
@@ -249,14 +183,10 @@ mod tests {
     const AT_MOST_ONCE: RouteTarget = RouteTarget::NodeAtMostOnce(NodeId(2));
 
     /// Returns each target's share of 1,200 picks, in twelfths.
-    fn picked(
-        members: &[(RouteTarget, u32)],
-        qos: Qos,
-        tried: &[GroupTarget],
-    ) -> BTreeMap<GroupTarget, u32> {
+    fn picked(members: &[(RouteTarget, u32)], tried: &[GroupTarget]) -> BTreeMap<GroupTarget, u32> {
         let mut counts = BTreeMap::new();
         for rotation in 0..1200 {
-            if let Some(place) = pick(members, qos, tried, Choice::Rotation(rotation)) {
+            if let Some(place) = pick(members, tried, Choice::Rotation(rotation)) {
                 *counts.entry(place).or_insert(0) += 1;
             }
         }
@@ -267,46 +197,16 @@ mod tests {
     }
 
     #[test]
-    fn connected_members_are_weighted_by_count_and_offline_ones_come_last() {
-        let all = [(SHARD, 9), (CONNECTED, 2), (NODE, 1), (AT_MOST_ONCE, 2)];
-        let (shard, node) = (GroupTarget::Shard(ShardId(0)), GroupTarget::Node(NodeId(1)));
-        let counts = picked(&all, Qos::AtLeastOnce, &[]);
-        assert_eq!(counts, [(shard, 8), (node, 4)].into());
-        let counts = picked(&all, Qos::ExactlyOnce, &[node]);
-        assert_eq!(counts, [(shard, 12)].into());
-        let counts = picked(&[(SHARD, 1), (NODE, 1)], Qos::AtLeastOnce, &[node]);
-        assert_eq!(counts, [(shard, 12)].into());
-        assert!(picked(&all, Qos::AtLeastOnce, &[node, shard]).is_empty());
-    }
-
-    #[test]
-    fn a_declared_group_gets_only_qos_0_through_a_node() {
-        let all = [
-            (RouteTarget::GroupQueue(ShardId(1)), 1),
-            (CONNECTED, 1),
-            (NODE, 5),
-        ];
-        let [member, queue] = [0, 1].map(|id| GroupTarget::Shard(ShardId(id)));
-        for qos in [Qos::AtLeastOnce, Qos::ExactlyOnce] {
-            assert_eq!(picked(&all, qos, &[]), [(member, 12)].into());
-            assert_eq!(picked(&all, qos, &[member]), [(queue, 12)].into());
-            assert!(picked(&all, qos, &[member, queue]).is_empty());
-        }
-        let node = GroupTarget::Node(NodeId(1));
-        assert_eq!(picked(&all, Qos::AtMostOnce, &[]), [(node, 12)].into());
-    }
-
-    #[test]
     fn at_qos_0_only_connections_count() {
         let all = [(SHARD, 9), (CONNECTED, 2), (NODE, 1), (AT_MOST_ONCE, 2)];
-        let counts = picked(&all, Qos::AtMostOnce, &[]);
+        let counts = picked(&all, &[]);
         let expected = [
             (GroupTarget::Node(NodeId(1)), 4),
             (GroupTarget::Node(NodeId(2)), 8),
         ];
         assert_eq!(counts, expected.into());
         let offline = [(SHARD, 1), (CONNECTED, 1)];
-        assert!(picked(&offline, Qos::AtMostOnce, &[]).is_empty());
+        assert!(picked(&offline, &[]).is_empty());
     }
 
     #[test]
@@ -322,7 +222,7 @@ mod tests {
         let at_first = (0..1200).filter(|number| {
             let publisher = codec::ClientId::new(&format!("p{number}")).unwrap();
             let choice = Choice::Sticky(strategies.affinity(&filter, &publisher, &topic).unwrap());
-            pick(&members, Qos::AtMostOnce, &[], choice) == Some(GroupTarget::Node(NodeId(1)))
+            pick(&members, &[], choice) == Some(GroupTarget::Node(NodeId(1)))
         });
         assert!((340..460).contains(&at_first.count()));
     }
@@ -338,7 +238,7 @@ mod tests {
         let place = Some(GroupTarget::Node(NodeId(1)));
         let route = SharedRoute {
             filter: Arc::new(filter.clone()),
-            place,
+            place: Some(GroupTarget::Shard(ShardId::ZERO)),
         };
         assert_eq!(routes.route(&topic, Qos::ExactlyOnce, |_| None), [route]);
         assert_eq!(routes.place(&filter, Qos::AtMostOnce, &[], None), place);

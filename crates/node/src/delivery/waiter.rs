@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::delivery::mailbox::{Mail, Mailbox};
-use crate::delivery::shared::{Claimed, ShardOffer};
+use crate::delivery::shared::{Claim, ShardOffer};
 
 /// Waits for the response to a command.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) enum CommandWaiter {
     /// A message for a member of a shared subscription in that shard.
     Shared(Box<ShardOffer>),
     /// An outbox item that this node is claiming for a member.
-    Claim(Box<Claimed>),
+    Claim(Box<Claim>),
     /// A task that waits for the response.
     Task(oneshot::Sender<Response>),
     /// The response is ignored.

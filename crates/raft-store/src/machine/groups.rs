@@ -44,8 +44,8 @@ pub struct MemberView {
     pub in_flight: u64,
     /// Deliveries that were not sent.
     pub queued: u64,
-    /// The position of the oldest delivery in flight.
-    pub oldest_in_flight: Option<u64>,
+    /// The size of the deliveries that were not sent.
+    pub queued_bytes: u64,
 }
 
 /// A message for a shared subscription that waits in the outbox.
@@ -173,7 +173,7 @@ impl Machine {
             window: session.meta().window(),
             in_flight: session.inflight_len().try_into().ok()?,
             queued: record.counted_len(),
-            oldest_in_flight: session.oldest_in_flight(),
+            queued_bytes: record.queue_bytes(),
         })
     }
 

@@ -428,6 +428,15 @@ impl Machine {
         self.outbox.settled(target)
     }
 
+    /// Returns the number of the newest item that waits for a target, or 0.
+    #[must_use]
+    pub fn last_outbox_item(&self, target: OutboxTarget) -> u64 {
+        let items = self.outbox.target(target).map(|it| &it.items);
+        items
+            .and_then(|it| it.keys().next_back().copied())
+            .unwrap_or(0)
+    }
+
     /// Returns the targets that have items waiting.
     #[must_use]
     pub fn outbox_targets(&self) -> Vec<OutboxTarget> {

@@ -21,6 +21,7 @@ impl SessionRecord {
             queue: None,
             widening: Widening::default(),
             confirmed: 0,
+            extra_queues: 0,
             unsaved_from: u64::MAX,
             is_restored: false,
             is_changed: false,

@@ -11,11 +11,13 @@
 //! | `borrowers` | the borrowers of hosted sessions |
 //! | `reports` | reports from connections and from other shards |
 //! | `start` | the change from the earlier scheme, and recovery |
+//! | `room` | the room that a group keeps after that change |
 //! | `rows`, `views` | the stored form; what nodes read |
 
 mod borrowers;
 mod queues;
 mod reports;
+mod room;
 mod rows;
 mod start;
 mod views;
@@ -246,7 +248,7 @@ impl Machine {
         Some(Effect::Lend { holder, loan, body })
     }
 
-    /// Returns the effect that tells a node to use the queues, if it must.
+    /// Returns the effect that reports the start of the queues, if this shard has them.
     pub(super) fn lending_effect(&self) -> Option<Effect> {
         self.is_lender().then_some(Effect::LendingStarted)
     }

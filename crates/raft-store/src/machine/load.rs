@@ -225,6 +225,7 @@ impl Machine {
                     restored,
                     widening,
                     confirmed,
+                    extra_queues,
                     queue,
                 },
             ) => {
@@ -240,6 +241,7 @@ impl Machine {
                     unsaved_from: u64::MAX,
                     widening,
                     confirmed,
+                    extra_queues,
                     is_restored: restored,
                     is_changed: false,
                 };

@@ -19,17 +19,30 @@ impl SessionRecord {
         Some(logged.map_or(connected_with, |logged| {
             let mut limits = logged.of_session(connected_with, self.disk_limit(logged));
             if is_group_queue(client_id) || self.is_sink_queue(client_id) {
-                limits.queue_messages_max = limits
-                    .queue_messages_max
-                    .min(connected_with.queue_messages_max);
-                limits.queue_bytes_max = limits.queue_bytes_max.min(connected_with.queue_bytes_max);
+                let (messages_max, bytes_max) = self.room(connected_with, logged);
+                limits.queue_messages_max = messages_max;
+                limits.queue_bytes_max = bytes_max.min(self.disk_limit(logged));
             }
             limits
         }))
     }
 
+    /// Returns the messages and bytes that a group or sink with these `declared` limits may queue, apart from
+    /// the disk share.
+    pub(super) fn room(&self, declared: SessionLimits, logged: QueueLimits) -> (u32, u64) {
+        let messages = declared.queue_messages_max.min(logged.messages_max);
+        let bytes = declared.queue_bytes_max.min(logged.bytes_max);
+        (
+            messages.saturating_add(logged.messages_max.saturating_mul(self.extra_queues)),
+            bytes.saturating_add(logged.bytes_max.saturating_mul(self.extra_queues.into())),
+        )
+    }
+
     /// Returns the size that the disk share allows the queue.
-    pub(super) fn disk_limit(&self, logged: QueueLimits) -> u64 {
+    pub(super) fn disk_limit(&self, mut logged: QueueLimits) -> u64 {
+        if let Some(share) = &mut logged.disk_share_bytes {
+            *share = share.saturating_mul(u64::from(self.extra_queues).saturating_add(1));
+        }
         let kept_bytes = self.queue.as_ref().map_or(0, |queue| queue.kept_bytes);
         logged.disk_limit(self.queue_bytes(), kept_bytes)
     }

@@ -114,6 +114,7 @@ impl Machine {
             unsaved_from: unsaved_from.filter(|_| session_present).unwrap_or(u64::MAX),
             widening: Widening::default(),
             confirmed: 0,
+            extra_queues: 0,
             is_restored: false,
             is_changed: false,
         };

@@ -35,6 +35,7 @@ impl SessionRecord {
             restored: self.is_restored,
             widening: self.widening,
             confirmed: self.confirmed,
+            extra_queues: self.extra_queues,
             queue: self.queue.as_deref().cloned(),
         }
     }

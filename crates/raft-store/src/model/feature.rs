@@ -7,13 +7,6 @@ pub enum Feature {
     RetainedRests,
     /// An anonymous client's session passes to the first user that connects with its client ID.
     AnonymousAdoption,
-    /// A node can rejoin with an empty disk.
-    LaterLogs,
-    /// Settings (users, rules, traces, strategies), membership changes, session import and the comparison
-    /// of replicas.
-    Settings,
-    /// The cluster has an ID.
-    ClusterId,
     /// `NodeUp` is refused for a replica that was replaced.
     ReplicaChecks,
     /// A will is stored with its author.
@@ -36,17 +29,11 @@ pub enum Feature {
     Presence,
     /// `Connect` is refused if another connection has overtaken it.
     OvertakenConnects,
-    /// Every node enforces the bans.
-    Bans,
-    /// Every node that may run a bridge reads its record.
-    BridgeRecords,
     /// A queue records what its limits depend on: the size that it keeps above the disk share, and its
     /// freed messages.
     ExactLimits,
     /// The shard enforces the conditions of a lookahead, and a purge reaches it.
     Lookahead,
-    /// Every node recognizes the mark of a bridge that has hashes.
-    BridgeMarkHashes,
     /// A leader may start the queues of shared subscriptions.
     GroupQueues,
     /// `DeclareSink`, purges that name an epoch, and stamped messages.
@@ -58,6 +45,10 @@ pub enum Feature {
     SinkConfirmations,
     /// Each seat of a member is a row, so that a change does not rewrite the member's other seats.
     SeatRows,
+    /// A group whose backlog has moved from its members keeps the room that they had, until it has drained.
+    KeptRoom,
+    /// A backup wraps the rows that the CLI of release `031b394` cannot decode.
+    WrappedRows,
 }
 
 impl Feature {
@@ -65,10 +56,8 @@ impl Feature {
     #[must_use]
     pub const fn version(self) -> u32 {
         match self {
-            Self::RetainedRests | Self::AnonymousAdoption | Self::LaterLogs => 4,
-            Self::Settings => 5,
-            Self::ClusterId
-            | Self::ReplicaChecks
+            Self::RetainedRests | Self::AnonymousAdoption => 4,
+            Self::ReplicaChecks
             | Self::WillAuthors
             | Self::Windows
             | Self::Layout
@@ -78,15 +67,13 @@ impl Feature {
             | Self::QueueMaintenance
             | Self::ContinuedImports
             | Self::Presence
-            | Self::OvertakenConnects
-            | Self::Bans
-            | Self::BridgeRecords => 7,
-            Self::ExactLimits
-            | Self::Lookahead
-            | Self::BridgeMarkHashes
-            | Self::GroupQueues
-            | Self::Sinks => 8,
-            Self::StoredBytes | Self::SinkConfirmations | Self::SeatRows => 9,
+            | Self::OvertakenConnects => 7,
+            Self::ExactLimits | Self::Lookahead | Self::GroupQueues | Self::Sinks => 8,
+            Self::StoredBytes
+            | Self::SinkConfirmations
+            | Self::SeatRows
+            | Self::KeptRoom
+            | Self::WrappedRows => 9,
         }
     }
 

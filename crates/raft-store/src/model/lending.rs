@@ -119,6 +119,8 @@ pub struct LendingStatus {
     pub last_report: u64,
     /// Shard 0: the number of the last report that was taken from each shard.
     pub taken: BTreeMap<ShardId, u64>,
+    /// Shard 0, from cluster version 9: whether backlogs are moving from members to their groups.
+    pub is_migrating: bool,
 }
 
 /// Identifies one row. The order of the variants is the order on disk.

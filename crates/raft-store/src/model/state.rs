@@ -174,6 +174,8 @@ pub enum StateRecord {
         widening: Widening,
         /// For a sink, the last position that left the queue because the destination had confirmed it.
         confirmed: u64,
+        /// For a migrated group, the number of further queues whose room it has.
+        extra_queues: u32,
     },
     /// Unreleased QoS 2 packet IDs, ascending.
     Inbound(Vec<PacketId>),

@@ -93,6 +93,14 @@ impl LocalHistory {
         &self.members
     }
 
+    /// Returns the cluster version that the log had at startup or, if that is higher, with which its
+    /// history began. A replica reports a lower one until it has replayed the log.
+    #[must_use]
+    pub fn cluster_version(&self) -> u32 {
+        let first = self.provenance().history().map_or(0, |it| it.first_version);
+        self.members.version.max(first)
+    }
+
     /// Returns the history that the directory belongs to.
     #[must_use]
     pub fn provenance(&self) -> Provenance {

@@ -36,7 +36,6 @@ pub(super) fn forwarder(window: usize) -> Forwarder {
     let marks = Marks {
         current: Utf8::try_from("b").unwrap(),
         former: None,
-        has_hashes: true,
     };
     let target = TargetLimits {
         version: ProtocolVersion::V5,

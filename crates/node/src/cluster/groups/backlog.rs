@@ -1,7 +1,5 @@
 //! The backlog of each shared subscription, from this node's replicas.
 
-use std::collections::BTreeMap;
-
 use raft_store::{LentGroup, LentMember, Machine, ShardId};
 use session::SessionLimits;
 use session::group::Status;
@@ -9,39 +7,13 @@ use session::group::Status;
 use crate::api::UnknownFields;
 use crate::api::groups::{Group, GroupLimits, GroupMember, MemberState};
 use crate::cluster::broker::Broker;
-use crate::cluster::groups::legacy::backlog::assigned;
-use crate::cluster::groups::start;
 
 /// Returns the groups in the order of their filters. A description copies the filter for each
 /// member, so it is made only when the caller asks for the next group.
-pub(crate) fn stored(broker: &Broker) -> Box<dyn Iterator<Item = Group> + '_> {
-    let Some(zero) = broker
-        .shards
-        .shard(ShardId::ZERO)
-        .filter(|_| broker.dispatch.routes.is_lending())
-    else {
-        return Box::new(assigned(broker).into_values());
-    };
-    let lent = zero
-        .with_machine(Machine::lent_groups)
-        .into_iter()
-        .map(|it| describe(broker, it));
-    if start::is_complete(broker) {
-        return Box::new(lent);
-    }
-    // The two views overlap while backlogs move.
-    let mut groups = by_filter(lent);
-    for (filter, earlier) in assigned(broker) {
-        let group = entry(&mut groups, &filter);
-        group.messages = group.messages.max(earlier.messages);
-        group.declared = group.declared.or(earlier.declared);
-    }
-    Box::new(groups.into_values())
-}
-
-/// Collects groups by their filters.
-pub(crate) fn by_filter(groups: impl Iterator<Item = Group>) -> BTreeMap<String, Group> {
-    groups.map(|group| (group.filter.clone(), group)).collect()
+pub(crate) fn stored(broker: &Broker) -> impl Iterator<Item = Group> {
+    let zero = broker.shards.shard(ShardId::ZERO);
+    let groups = zero.map(|zero| zero.with_machine(Machine::lent_groups));
+    groups.into_iter().flatten().map(|it| describe(broker, it))
 }
 
 fn describe(broker: &Broker, group: LentGroup) -> Group {
@@ -83,17 +55,9 @@ fn describe(broker: &Broker, group: LentGroup) -> Group {
     }
 }
 
-pub(super) fn limits_of(limits: SessionLimits) -> GroupLimits {
+fn limits_of(limits: SessionLimits) -> GroupLimits {
     GroupLimits {
         max_messages: Some(limits.queue_messages_max).filter(|max| *max < u32::MAX),
         max_bytes: Some(limits.queue_bytes_max).filter(|max| *max < u64::MAX),
     }
-}
-
-/// Returns the group with this filter, after adding it if necessary.
-pub(crate) fn entry<'a>(groups: &'a mut BTreeMap<String, Group>, filter: &str) -> &'a mut Group {
-    groups.entry(filter.to_owned()).or_insert_with(|| Group {
-        filter: filter.to_owned(),
-        ..Group::default()
-    })
 }

@@ -25,16 +25,8 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Waits until a counter of a replica differs from `known`, or for the idle interval.
 async fn changed(broker: &Broker, replica: &Shard, counter: fn(&Machine) -> u64, known: u64) {
     let routes = &broker.dispatch.routes;
-    if routes.is_lending() {
-        timeout_at(
-            ticks::next(IDLE_INTERVAL),
-            routes.until(|| replica.with_machine(counter) != known),
-        )
-        .await
-        .ok();
-    } else {
-        ticks::pause(IDLE_INTERVAL).await;
-    }
+    let changed = routes.until(|| replica.with_machine(counter) != known);
+    timeout_at(ticks::next(IDLE_INTERVAL), changed).await.ok();
 }
 
 /// Passes the reports of a shard to shard 0 until the node stops.

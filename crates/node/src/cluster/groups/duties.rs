@@ -43,10 +43,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
     let mut graces = Graces::new();
     loop {
         let began = Instant::now();
-        let Some(local) = broker
-            .serving()
-            .filter(|it| replica.is_leader() && it.routes.is_lending())
-        else {
+        let Some(local) = broker.serving().filter(|_| replica.is_leader()) else {
             graces.clear();
             ticks::pause(POLL_INTERVAL).await;
             continue;
@@ -93,7 +90,7 @@ fn returns(
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
             ends_at = (!groups.is_empty()).then(|| now + POLL_INTERVAL);
             for group in groups {
-                if local.routes.group_members(&group).count() > 0 {
+                if local.routes.group_members(&group) > 0 {
                     commands.push(
                         GroupCommand::Return {
                             client_id: client_id.clone(),

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use codec::TopicFilter;
 use raft_store::{CloseReason, ConnectionId};
 
-use super::legacy::returns::{self, Backoff};
 use super::wait::Wait;
 use crate::api::UnknownFields;
 use crate::api::groups::{GroupMember, MemberState};
@@ -26,16 +25,9 @@ const REPORTED_MAX: usize = 1_000;
 /// The most bytes that the filters and client IDs of the reported memberships may take.
 const REPORTED_NAME_BYTES_MAX: usize = 2 << 20;
 
-/// What is known of a member from the last check.
-#[derive(Clone, Copy)]
-struct Progress {
-    wait: Wait,
-    backoff: Backoff,
-}
-
 /// Checks the local members until the node stops.
 pub(crate) async fn watch(broker: Arc<Broker>) {
-    let mut known: BTreeMap<ConnectionId, Progress> = BTreeMap::new();
+    let mut known: BTreeMap<ConnectionId, Wait> = BTreeMap::new();
     loop {
         ticks::pause(CHECK_INTERVAL).await;
         let before = std::mem::take(&mut known);
@@ -44,8 +36,8 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
         if let Some(local) = broker.serving() {
             members = local.registry.shared_members();
             for member in &members {
-                let progress = check(&broker, &local, member, before.get(&member.connection));
-                known.insert(member.connection, progress);
+                let wait = check(&broker, &local, member, before.get(&member.connection));
+                known.insert(member.connection, wait);
             }
         }
         let (stalled, others): (Vec<_>, Vec<_>) = members
@@ -75,11 +67,11 @@ fn check(
     broker: &Broker,
     local: &LocalIncarnation,
     member: &LocalMember,
-    before: Option<&Progress>,
-) -> Progress {
+    before: Option<&Wait>,
+) -> Wait {
     let load = &member.mailbox.member;
     let (activity, now) = (load.activity(), Instant::now());
-    let wait = Wait::after(before.map(|it| it.wait), activity, now);
+    let wait = Wait::after(before.copied(), activity, now);
     let (client_id, is_stalled) = (member.client_id.as_str(), wait.is_stalled(now));
     if is_stalled && !load.is_stalled() {
         tracing::warn!(
@@ -91,13 +83,6 @@ fn check(
         load.set_stalled(is_stalled);
         member.mailbox.announce();
     }
-    let mut backoff = before.map(|before| before.backoff).unwrap_or_default();
-    let rate = before.map(|it| {
-        activity
-            .acknowledged
-            .wrapping_sub(it.wait.activity.acknowledged)
-    });
-    returns::request_if_behind(local, member, rate.filter(|_| activity.owes), &mut backoff);
     let timeout = broker.config.mqtt.shared_ack_timeout;
     if !timeout.is_zero()
         && wait.length(now) >= timeout
@@ -109,7 +94,7 @@ fn check(
         );
         member.mailbox.push(Mail::Close(CloseReason::QueueFull));
     }
-    Progress { wait, backoff }
+    wait
 }
 
 /// Returns whether a disconnect could let other members continue. A connection that does not read
@@ -120,7 +105,7 @@ fn delays_others(
     member: &LocalMember,
     activity: Activity,
 ) -> bool {
-    let has_others = |group: &Arc<TopicFilter>| local.routes.group_members(group).count() > 1;
+    let has_others = |group: &Arc<TopicFilter>| local.routes.group_members(group) > 1;
     if activity.owes {
         return member.groups.iter().any(has_others);
     }
@@ -145,7 +130,8 @@ fn describe(broker: &Broker, member: &LocalMember) -> impl Iterator<Item = Group
         },
         node: Some(broker.node.0),
         is_persistent: member.is_hosted,
-        messages: load.unsettled(),
+        // Only shard 0 counts the loans of a member.
+        messages: 0,
         other: UnknownFields::new(),
     })
 }

@@ -1,48 +1,30 @@
 //! Takes a cluster from assigning shared messages to lending them, and joins its members again after a
 //! recovery (decision 0072). Every action may be repeated, by any leader.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{ClientId, TopicFilter};
 use raft_store::model::command::MoveShared;
 use raft_store::{
-    Command, Declaration, Feature, GroupCommand, Joiner, Machine, Response, Shard, ShardId,
-    is_group_queue,
+    Command, Declaration, Feature, GroupCommand, Joiner, Machine, OutboxTarget, Response, Shard,
+    ShardId, is_group_queue,
 };
-use tokio::time::timeout;
 
+use super::room;
+use crate::base::printable::shortened;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::proposal::propose;
-use crate::cluster::{session_purge, upgrade};
+use crate::cluster::{migration, session_purge, upgrade};
 use crate::delivery::incarnation::LocalIncarnation;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most members that one batch enrolls, or takes messages from.
 const MEMBERS_MAX: usize = 256;
 const MOVED_MAX: u32 = 2_048;
-/// How long a starting node delays its readiness for the queues.
-const START_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Returns whether the groups and declarations of all shards are in shard 0.
-pub(crate) fn is_complete(broker: &Broker) -> bool {
-    let is_joined =
-        |it: &Machine| it.is_lending() && !it.awaited().any(|it| matches!(it, Joiner::Shard(_)));
-    broker
-        .shards
-        .shard(ShardId::ZERO)
-        .is_some_and(|zero| zero.with_machine(is_joined))
-}
-
-/// Waits briefly for the queues if they are about to start, so that a new cluster assigns no message.
-pub(crate) async fn wait_if_due(broker: &Broker) {
-    let is_due = || Feature::GroupQueues.is_in(upgrade::due_version(broker));
-    let routes = &broker.dispatch.routes;
-    let started = routes.until(|| !is_due() || is_complete(broker));
-    timeout(START_TIMEOUT, started).await.ok();
-}
 
 /// Starts and joins the shards that this node leads, and joins the node. Ends when all have joined: a
 /// recovery requires a restart.
@@ -52,7 +34,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     };
     loop {
         ticks::pause(POLL_INTERVAL).await;
-        let Some(local) = broker.serving() else {
+        let Some(local) = broker.leased() else {
             continue;
         };
         let (is_lending, awaited) =
@@ -61,17 +43,17 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             return;
         }
         let own = Joiner::Node(local.id.node, local.id.incarnation);
-        if awaited.contains(&own) && local.routes.is_lending() {
-            join_node(&local, own).await;
+        if awaited.contains(&own) {
+            // This node has had no client before the start, so it has no members to report.
+            propose(&local, ShardId::ZERO, &GroupCommand::Joined(own).into())
+                .await
+                .ok();
         }
         for shard in broker.shards.iter().filter(|it| it.is_leader()) {
             if (is_lending || shard.id() == ShardId::ZERO)
                 && shard.with_machine(Machine::may_start_lending)
             {
-                let start = GroupCommand::Start {
-                    shards: broker.shards.count(),
-                };
-                propose_as_leader(&broker, shard.id(), &[start.into()]).await;
+                start_shard(&broker, shard).await;
             } else if awaited.contains(&Joiner::Shard(shard.id()))
                 && shard.with_machine(Machine::is_lending)
             {
@@ -81,24 +63,26 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Makes the connections report their subscriptions. One that subscribes later does so by itself.
-async fn join_node(local: &LocalIncarnation, own: Joiner) {
-    for member in local.registry.shared_members() {
-        member.mailbox.member.request_review();
-        member.mailbox.announce();
-    }
-    while local
-        .registry
-        .shared_members()
-        .iter()
-        .any(|it| it.mailbox.member.must_review())
+/// Starts lending. Only cluster version 9 lets a group keep the room that its members had, so shard 0
+/// first rises to that version if a group needs the room.
+async fn start_shard(broker: &Broker, shard: &Shard) {
+    let mut commands = Vec::new();
+    if shard.id() == ShardId::ZERO
+        && !shard.with_machine(|it| it.has(Feature::KeptRoom))
+        && migration::outdated_peers(broker).is_empty()
+        && let Some(group) = room::group_in_need(&broker.shards)
     {
-        ticks::pause(POLL_INTERVAL).await;
+        let version = Feature::KeptRoom.version();
+        tracing::warn!(
+            group = %shortened(group.as_str()),
+            version,
+            "finalizing the upgrade, because 0.2.0 would drop messages of a migrated group"
+        );
+        commands = upgrade::raise(broker, version);
     }
-    // It follows their reports in this node's stream.
-    propose(local, ShardId::ZERO, &GroupCommand::Joined(own).into())
-        .await
-        .ok();
+    let shards = broker.shards.count();
+    commands.push(GroupCommand::Start { shards }.into());
+    propose_as_leader(broker, shard.id(), &commands).await;
 }
 
 /// Returns `None` if it must be repeated.
@@ -126,10 +110,17 @@ async fn join_shard(
         move_declarations(broker, local, shard).await?;
     }
     move_backlogs(broker, shard).await?;
-    while zero.with_machine(|it| it.reports_taken(shard.id()) < last_report) {
-        shard.is_leader().then_some(())?;
-        ticks::pause(POLL_INTERVAL).await;
-    }
+    lead_until(shard, || !shard.with_machine(Machine::has_unplaced_jobs)).await?;
+    let to_zero = OutboxTarget::Shard(ShardId::ZERO);
+    let last_item = shard.with_machine(|it| it.last_outbox_item(to_zero));
+    lead_until(shard, || {
+        shard.with_machine(|it| it.outbox_settled(to_zero) >= last_item)
+    })
+    .await?;
+    lead_until(shard, || {
+        zero.with_machine(|it| it.reports_taken(shard.id()) >= last_report)
+    })
+    .await?;
     propose(
         local,
         ShardId::ZERO,
@@ -138,6 +129,17 @@ async fn join_shard(
     .await
     .ok()?;
     tracing::info!(shard = %shard.id(), "shared subscriptions now use their queues");
+    Some(())
+}
+
+/// Waits for a condition. Returns `None` if this node stops leading the shard first.
+async fn lead_until(shard: &Shard, condition: impl Fn() -> bool) -> Option<()> {
+    while !condition() {
+        if !shard.is_leader() {
+            return None;
+        }
+        ticks::pause(POLL_INTERVAL).await;
+    }
     Some(())
 }
 
@@ -156,7 +158,7 @@ async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Sh
         let response = propose(
             local,
             ShardId::ZERO,
-            &GroupCommand::Declare(group, Some(declaration)).into(),
+            &GroupCommand::Declare(Arc::clone(&group), Some(declaration)).into(),
         )
         .await;
         (response.ok()? == Response::Done).then_some(())?;
@@ -165,6 +167,14 @@ async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Sh
             .await
             .ok()?;
         broker.wait_until_in_force(ShardId::ZERO).await;
+        // A second declaration has put one message in flight, which at QoS 2 would end with the session.
+        let take_sent = GroupCommand::Return {
+            client_id,
+            epoch: view.epoch,
+            group,
+        };
+        let response = propose(local, shard.id(), &take_sent.into()).await;
+        (response.ok()? == Response::Done).then_some(())?;
         session_purge::purge_in(broker, local, shard.id(), &view)
             .await
             .ok()?;
@@ -173,21 +183,42 @@ async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Sh
 }
 
 /// Takes the messages that members have queued, as fast as they leave the outbox.
+///
+/// A move passes only a limited number of other messages, so the burst of one group can hide that of
+/// another. All groups of a member are therefore tried again for as long as its queue shrinks.
 async fn move_backlogs(broker: &Broker, shard: &Shard) -> Option<()> {
-    let mut left: Vec<(TopicFilter, ClientId)> = Vec::new();
-    for group in shard.with_machine(Machine::shared_groups) {
-        let members = group
-            .members
-            .into_iter()
-            .filter(|it| it.queued > 0 && !is_group_queue(&it.client_id));
-        left.extend(members.map(|it| (group.filter.clone(), it.client_id)));
-    }
-    while !left.is_empty() {
-        shard.is_leader().then_some(())?;
-        if shard.with_machine(Machine::is_deletion_paused) {
-            ticks::pause(POLL_INTERVAL).await;
-            continue;
+    let mut queued_before = BTreeMap::new();
+    loop {
+        let (mut queued, mut orders) = (BTreeMap::new(), Vec::new());
+        for group in shard.with_machine(Machine::shared_groups) {
+            for member in group.members {
+                let before = queued_before.get(&member.client_id).copied();
+                queued.insert(
+                    member.client_id.clone(),
+                    member.queued.min(before.unwrap_or(u64::MAX)),
+                );
+                let has_shrunk = before.is_none_or(|before| member.queued < before);
+                if has_shrunk && member.queued > 0 && !is_group_queue(&member.client_id) {
+                    orders.push((group.filter.clone(), member.client_id));
+                }
+            }
         }
+        if orders.is_empty() {
+            return Some(());
+        }
+        queued_before = queued;
+        move_fronts(broker, shard, orders).await?;
+    }
+}
+
+/// Takes the messages of each group from the front of a member's queue, until a move finds none.
+async fn move_fronts(
+    broker: &Broker,
+    shard: &Shard,
+    mut left: Vec<(TopicFilter, ClientId)>,
+) -> Option<()> {
+    while !left.is_empty() {
+        lead_until(shard, || !shard.with_machine(Machine::is_deletion_paused)).await?;
         let batch = left.split_off(left.len().saturating_sub(MEMBERS_MAX));
         let orders = batch.into_iter().filter_map(|(filter, client_id)| {
             let epoch = shard.with_machine(|it| it.session_view(&client_id))?.epoch;

@@ -3,19 +3,16 @@
 use raft_store::{Incarnation, NodeId};
 use tonic::Status;
 
-use super::{NO_INCARNATION, NOT_READY};
 use crate::base::clock;
 use crate::base::proto::{AnnouncementPosition, Grant, HeartbeatReply, HeartbeatRequest};
 use crate::cluster::broker::Broker;
 use crate::cluster::gossip;
-use crate::cluster::peers::{OVER, is_over, member};
-use crate::cluster::reachability::{UNKNOWN_PROCESS, report_of_earlier_release};
+use crate::cluster::peers::{is_over, member};
 
 /// Records what a heartbeat reports, and grants a lease if both nodes have caught up.
 ///
 /// # Errors
-/// The caller is not a member with this history, or it runs an earlier release and is not granted a
-/// lease.
+/// The caller is not a member with this history.
 pub(crate) fn reply(
     broker: &Broker,
     mut request: HeartbeatRequest,
@@ -27,49 +24,12 @@ pub(crate) fn reply(
         return Err(Status::unavailable("not a member"));
     }
     let peer = member(broker, &request.cluster, request.from)?;
-    let Some(received) = request.gossip.take() else {
-        return reply_to_earlier_release(broker, peer, &request);
-    };
-    gossip::check(broker, peer, &received)?;
+    let received = gossip::check(broker, peer, request.gossip.take())?;
     gossip::receive(broker, peer, received);
     Ok(HeartbeatReply {
         gossip: Some(gossip::outgoing(broker)),
         ..grant(broker, peer, &request)
     })
-}
-
-fn reply_to_earlier_release(
-    broker: &Broker,
-    peer: NodeId,
-    request: &HeartbeatRequest,
-) -> Result<HeartbeatReply, Status> {
-    let reply = grant(broker, peer, request);
-    if reply.grant() == Grant::Over {
-        return Err(Status::failed_precondition(OVER));
-    }
-    broker
-        .reports
-        .record_format(peer, request.batch_format, None);
-    // The peer's list lags by seconds, and this request proves that it can reach this node.
-    let is_reached =
-        |node: &NodeId| *node == broker.node || !request.unreachable.contains(&node.0.into());
-    let reaches = broker
-        .members()
-        .members
-        .keys()
-        .copied()
-        .filter(is_reached)
-        .collect();
-    let serves = !request.draining && !broker.reports.is_starting(peer);
-    let report = report_of_earlier_release(peer, &reaches, serves);
-    broker
-        .reachability
-        .receive(peer, UNKNOWN_PROCESS, vec![report], |_| true);
-    match reply.grant() {
-        Grant::Granted => Ok(reply),
-        Grant::NoIncarnation => Err(Status::unavailable(NO_INCARNATION)),
-        Grant::NotReady | Grant::Over => Err(Status::unavailable(NOT_READY)),
-    }
 }
 
 fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> HeartbeatReply {
@@ -89,8 +49,6 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Heartbeat
     let Some(local) = broker.dispatch.incarnation() else {
         return bare(Grant::NoIncarnation);
     };
-    let link = local.links.get(&peer);
-    let has_returns = link.is_some_and(|link| link.record_draining(incarnation, request.draining));
     if !local.is_ready() {
         return bare(Grant::NotReady);
     }
@@ -116,7 +74,6 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Heartbeat
         announced: announced.collect(),
         lease_ms: broker.lease.duration_ms(),
         clock_ms: clock::timestamp().as_millis(),
-        has_returns,
         ..bare(Grant::Granted)
     }
 }

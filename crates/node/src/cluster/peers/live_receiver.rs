@@ -18,15 +18,16 @@ use crate::base::proto::live_ack::Kind as AckKind;
 use crate::base::proto::live_frame::Kind as FrameKind;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{
-    LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, SharedOutcomeKind,
+    LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, SharedOutcome,
+    SharedOutcomeKind,
 };
 use crate::cluster::broker::Broker;
 use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
-use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
+use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::with_deferred_wakeups;
 use crate::delivery::received::ReceivedItems;
 use crate::delivery::registry::{LiveMessage, Source};
-use crate::delivery::shared::{SharedOrigin, SharedTaken};
+use crate::delivery::shared::SharedMessage;
 use crate::delivery::turn::Turn;
 
 /// Maximum number of items received before an acknowledgement is sent, even if more are waiting.
@@ -204,55 +205,42 @@ impl LiveReceiver {
                     .fence(client_id(&fence.client_id)?, Epoch(fence.epoch));
             }
             ItemKind::Shared(shared) => self.deliver_shared(shared)?,
-            ItemKind::SharedOutcome(outcome) => {
-                let at = IncarnationId {
-                    node: self.peer,
-                    incarnation: self.from,
-                };
-                if outcome.incarnation == self.local.id.incarnation.0 {
-                    self.local.on_shared(outcome.number, at, outcome.kind());
-                }
-            }
+            // This release numbers no message, so no peer reports an outcome to it.
+            ItemKind::SharedOutcome(_) => {}
         }
         Ok(())
     }
 
-    /// Delivers a message to one local member of a shared subscription. Reports the outcome if the
-    /// sender keeps a copy.
+    /// Delivers a QoS 0 message to one local member of a shared subscription.
     fn deliver_shared(&self, shared: LiveShared) -> Result<(), Status> {
-        let client_id = client_id(&shared.client_id)?;
+        if shared.number > 0 {
+            self.decline_held(shared.number);
+            return Ok(());
+        }
         let message = decode_message(shared.message)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let filter = Arc::new(filter(&shared.filter)?);
-        let (node, incarnation) = (self.peer, self.from);
-        let origin = (shared.number > 0).then_some(SharedOrigin {
-            holder: IncarnationId { node, incarnation },
-            number: shared.number,
-            is_stored: shared.is_stored,
+        self.local.offer_here(&SharedMessage {
+            publisher: client_id(&shared.client_id)?,
+            epoch: (shared.epoch > 0).then_some(Epoch(shared.epoch)),
+            filter: Arc::new(filter(&shared.filter)?),
+            message,
+            expires_at: shared.expires_in_ms.map(clock::in_millis),
+            waiter: None,
         });
-        let registry = &self.local.registry;
-        let fenced = shared.epoch > 0 && registry.is_fenced(&client_id, Epoch(shared.epoch));
-        let kind = if fenced {
-            SharedOutcomeKind::Refused
-        } else {
-            let live_message = LiveMessage {
-                message: &message,
-                expires_at: shared.expires_in_ms.map(clock::in_millis),
-                retained_version: None,
-                since: None,
-            };
-            let strategies = &self.local.routes.strategies;
-            let affinity = strategies.affinity(&filter, &client_id, &message.topic);
-            match registry.deliver_shared(&filter, &live_message, origin, affinity) {
-                SharedTaken::Placed => SharedOutcomeKind::Placed,
-                SharedTaken::NoMember => SharedOutcomeKind::NoMember,
-                SharedTaken::Full => SharedOutcomeKind::Full,
-            }
-        };
-        if let Some(origin) = origin {
-            self.local.report_shared(origin, kind);
-        }
         Ok(())
+    }
+
+    /// Declines a message that a peer of 0.2.0 has held since before cluster version 8. That peer then
+    /// passes the message to the queue of its group.
+    fn decline_held(&self, number: u64) {
+        let outcome = SharedOutcome {
+            incarnation: self.from.0,
+            number,
+            kind: SharedOutcomeKind::NoMember.into(),
+        };
+        if let Some(link) = self.local.links.get(&self.peer) {
+            link.send(ItemKind::SharedOutcome(outcome), 0, None);
+        }
     }
 
     fn deliver(&self, sequence: u64, publish: LivePublish) -> Result<(), Status> {

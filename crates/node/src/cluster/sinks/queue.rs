@@ -10,13 +10,11 @@ use codec::{ClientId, TopicFilter};
 use raft_store::model::command::DeclareSink;
 use raft_store::storage::history::ClusterId;
 use raft_store::{
-    Command, Epoch, Feature, Machine, Response, SINK_PREFIX, SINK_TOKEN_PREFIX, Shard, SinkQueue,
+    Command, Epoch, Machine, Response, SINK_PREFIX, SINK_TOKEN_PREFIX, Shard, SinkQueue,
 };
 
 use crate::cluster::broker::Broker;
 use crate::cluster::proposal::{NoResponse, propose};
-use crate::cluster::session_purge::{self, PurgeError};
-use crate::cluster::upgrade;
 use crate::config::SinkConfig;
 
 const NEVER_EXPIRES: u32 = u32::MAX;
@@ -28,14 +26,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Why the queue of a sink cannot be used now.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum QueueError {
-    #[error("sinks need cluster version 8: upgrade all nodes, and run `holdfast upgrade finalize`")]
-    VersionTooLow,
+    #[error(
+        "a client has a session with the client ID of this sink: rename the sink, or delete that session"
+    )]
+    Occupied,
     #[error("this node cannot reach a majority of the nodes")]
     NoQuorum,
     #[error(transparent)]
     NoResponse(#[from] NoResponse),
-    #[error(transparent)]
-    Purge(#[from] PurgeError),
     #[error("the queue of the sink has changed")]
     Changed,
 }
@@ -125,21 +123,17 @@ impl<'a> Queue<'a> {
     /// Creates the queue, or adapts it to the configuration and keeps its token.
     ///
     /// # Errors
-    /// The shard does not support sinks or does not respond, or another node has been faster.
+    /// A client has the session, the shard does not respond, or another node has been faster.
     pub(crate) async fn declare(&self, sink: &SinkConfig) -> Result<Declared, QueueError> {
-        if !self.shard.with_machine(Machine::supports_sinks) {
-            return Err(QueueError::VersionTooLow);
-        }
         let (view, stored) = self.shard.with_machine(|it| {
             (
                 it.session_view(&self.client_id),
                 it.sink_queue(&self.client_id),
             )
         });
-        if let Some(foreign) = view.filter(|_| stored.is_none()) {
-            // Earlier releases allow this client ID.
-            let local = self.broker.serving().ok_or(QueueError::NoQuorum)?;
-            session_purge::purge_in(self.broker, &local, self.shard.id(), &foreign).await?;
+        // Releases before 0.2.0 allow clients to use this client ID.
+        if view.is_some() && stored.is_none() {
+            return Err(QueueError::Occupied);
         }
         let wanted = self.declaration(
             sink,
@@ -272,16 +266,16 @@ pub(crate) async fn replace(broker: &Broker, client_id: &ClientId) {
     }
 }
 
-/// Waits until the queue of a sink exists and every node routes messages to it, unless the cluster
-/// version is too low.
+/// Waits until the queue of a sink exists and every node routes messages to it, unless a client
+/// has a session with its client ID.
 pub(crate) async fn create(broker: &Broker, sink: &SinkConfig) {
     let Some(queue) = Queue::of(broker, &sink.name) else {
         return;
     };
     while queue.is_missing() {
         match queue.declare(sink).await {
-            Err(QueueError::VersionTooLow)
-                if !Feature::Sinks.is_in(upgrade::due_version(broker)) =>
+            Err(QueueError::Occupied)
+                if broker.serving().is_some() && broker.is_hosted(&queue.client_id) =>
             {
                 return;
             }

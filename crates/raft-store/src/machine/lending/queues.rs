@@ -210,12 +210,14 @@ impl Machine {
                 .collect(),
             share: None,
         };
+        let is_empty =
+            self.queue_len(&client_id) == 0 && self.lending.lender.extent(group).waiting == 0;
+        if is_empty {
+            self.set_extra_queues(&client_id, 0);
+        }
         // As in a session, limits do not apply to a message that a free window takes at once.
-        let lender = &self.lending.lender;
-        let is_direct = self.queue_len(&client_id) == 0
-            && lender.extent(group).waiting == 0
-            && lender.has_capacity(group);
-        if is_direct || bounded == Bounded::No {
+        let is_direct = is_empty && self.lending.lender.has_capacity(group);
+        if is_direct || bounded == Bounded::No || self.is_migrating_groups() {
             self.bodies.retain(job.body.id);
             self.push_beyond_limits(&client_id, delivery, effects);
         } else if !self.fits_beside_waiting(group, &client_id, job, effects)
@@ -251,12 +253,10 @@ impl Machine {
             ) else {
                 break;
             };
-            let bytes_max = own.queue_bytes_max.min(logged.bytes_max);
+            let (messages_max, bytes_max) = record.room(own, logged);
             let messages = record.counted_len().saturating_add(extent.waiting);
             let bytes = record.queue_bytes().saturating_add(extent.waiting_bytes);
-            if messages < own.queue_messages_max.min(logged.messages_max).into()
-                && bytes.saturating_add(size) <= bytes_max
-            {
+            if messages < messages_max.into() && bytes.saturating_add(size) <= bytes_max {
                 break;
             }
             if logged.overflow != QueueOverflow::DropOldest || size > bytes_max {

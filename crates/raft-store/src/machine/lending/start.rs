@@ -33,7 +33,10 @@ impl Machine {
     }
 
     pub(super) fn start_lending(&mut self, shards: u16, effects: &mut Vec<Effect>) {
-        self.lending.status = Some(LendingStatus::default());
+        self.lending.status = Some(LendingStatus {
+            is_migrating: self.shard == ShardId::ZERO && self.has(Feature::KeptRoom),
+            ..LendingStatus::default()
+        });
         self.lending.changed.insert(LendingKey::Status);
         if !self.is_lender() {
             return;
@@ -94,6 +97,20 @@ impl Machine {
         missing.take(max).cloned().collect()
     }
 
+    /// Returns whether messages that have left their members may have yet to be passed on.
+    #[must_use]
+    pub fn has_unplaced_jobs(&self) -> bool {
+        self.next_to_requeue().is_some() || !self.ended_queues.is_empty()
+    }
+
+    /// Returns the number of messages in the queues of all groups. O(groups).
+    #[must_use]
+    pub fn queued_for_groups(&self) -> u64 {
+        let queues = self.lending.queues.values();
+        let records = queues.filter_map(|it| self.sessions.get(&it.client_id));
+        records.map(|it| it.queue_len()).sum()
+    }
+
     /// Returns the shards and nodes that have not joined.
     pub fn awaited(&self) -> impl Iterator<Item = Joiner> {
         self.lending
@@ -114,6 +131,9 @@ impl Machine {
             self.lending.changed.insert(LendingKey::Status);
         }
         self.tell_lender(Input::KeepAll(keeps_all), effects);
+        if self.is_migrating_groups() && !self.awaited().any(|it| matches!(it, Joiner::Shard(_))) {
+            self.keep_room();
+        }
     }
 
     pub(super) fn stop_awaiting(
@@ -146,7 +166,10 @@ impl Machine {
             return;
         }
         self.forget_reports(u64::MAX);
-        self.lending.status = Some(LendingStatus::default());
+        self.lending.status = Some(LendingStatus {
+            is_migrating: self.is_migrating_groups(),
+            ..LendingStatus::default()
+        });
         self.lending.changed.insert(LendingKey::Status);
         for (client_id, Hosted { borrower, .. }) in std::mem::take(&mut self.lending.borrowers) {
             let mut outputs = Vec::new();

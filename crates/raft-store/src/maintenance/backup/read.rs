@@ -7,7 +7,7 @@ use prost::Message;
 use session::group::Phase;
 
 use super::{BackupDamage, BackupError, FORMAT, MANIFEST, Manifest};
-use crate::model::encoding::{BATCH_FORMAT, decode_key, decode_record};
+use crate::model::encoding::{BATCH_FORMAT, decode_key, decode_record, unwrap_row};
 use crate::model::ids::ShardId;
 use crate::model::lending::LendingRecord;
 use crate::model::state::{StateKey, StateRecord};
@@ -98,8 +98,9 @@ impl Contents {
     }
 
     fn count_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), BackupError> {
-        let value = Bytes::copy_from_slice(value);
-        let key = decode_key(key).map_err(BackupDamage::Row)?;
+        let row = unwrap_row(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        let (key, value) = row.map_err(BackupDamage::Row)?;
+        let key = decode_key(&key).map_err(BackupDamage::Row)?;
         let record = decode_record(&key, value).map_err(BackupDamage::Row)?;
         self.is_newer |= matches!(record, StateRecord::ClusterVersion(it) if it > BATCH_FORMAT);
         if let StateRecord::Session {

@@ -95,6 +95,7 @@ fn lending_to_proto(status: &LendingStatus) -> proto::LendingRecord {
             .map(joiner_to_proto)
             .collect(),
         last_report: status.last_report,
+        is_migrating: status.is_migrating,
         taken: taken.collect(),
     }
 }
@@ -103,6 +104,7 @@ fn lending_from_proto(record: proto::LendingRecord) -> Result<LendingRecord, Enc
     Ok(LendingRecord::Status(LendingStatus {
         awaited: all(record.awaited, joiner_from_proto)?,
         last_report: record.last_report,
+        is_migrating: record.is_migrating,
         taken: all(record.taken, |it| {
             Ok((shard_from_proto("ReportsTaken.source", it.source)?, it.upto))
         })?,

@@ -102,6 +102,14 @@ const END: u8 = 0x00;
 /// A client ID or group name above this length is not repeated for each of its rows in a save.
 const SHORT_NAME_BYTES_MAX: usize = 1024;
 
+/// The key of every wrapped row in a backup: [`INBOUND`], a reserved client ID, and [`END`].
+pub(super) const WRAPPED_KEY: &[u8] = b"\x70$admin/wrapped\0";
+
+/// Returns whether a key is that of a [`StateKey::Lending`].
+pub(super) fn is_lending_key(key: &[u8]) -> bool {
+    matches!(key.first(), Some(LENDING..=SEAT))
+}
+
 /// The keys of consecutive kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRange {

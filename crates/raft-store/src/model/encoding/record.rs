@@ -115,8 +115,10 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             queue,
             widening,
             confirmed,
+            extra_queues,
         } => proto::SessionRecord {
             confirmed: *confirmed,
+            extra_queues: *extra_queues,
             own_window: widening.own_window.into(),
             lookahead: lookahead_to_proto(widening.lookahead),
             queue: queue.as_ref().map(queue_to_proto),
@@ -370,6 +372,7 @@ fn retained_from_proto(retained: proto::RetainedRecord) -> Result<StateRecord, E
 fn session_from_proto(session: proto::SessionRecord) -> Result<StateRecord, EncodingError> {
     Ok(StateRecord::Session {
         confirmed: session.confirmed,
+        extra_queues: session.extra_queues,
         widening: Widening {
             own_window: narrow("SessionRecord.own_window", session.own_window)?,
             lookahead: lookahead_from_proto(session.lookahead)?,

@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::space;
-use crate::model::encoding::{EncodingError, decode_key, decode_record};
+use crate::model::encoding::{EncodingError, decode_key, decode_record, unwrap_row};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
@@ -328,19 +328,22 @@ impl Reception {
     pub(crate) fn add(&mut self, chunk: &wire::SnapshotChunk) -> Result<(), ReceptionError> {
         // The size in the header is an estimate, and other programs may use the disk.
         space::check(&self.slot.db, u64::try_from(chunk.rows.len()).unwrap_or(0))?;
-        let rows = self.arrived.add(chunk)?;
-        // Installation frees the old state first, so a row that fails then would stop the node.
-        for (key, value) in &rows {
-            let record =
-                decode_key(key).and_then(|key| decode_record(&key, chunk.rows.slice_ref(value)));
+        let mut rows = Vec::new();
+        for (key, value) in self.arrived.add(chunk)? {
+            let row = unwrap_row(chunk.rows.slice_ref(key), chunk.rows.slice_ref(value));
+            let (key, value) = row.map_err(SnapshotDamage::InvalidRow)?;
+            // Installation frees the old state first, so a row that fails then would stop the node.
+            let record = decode_key(&key).and_then(|key| decode_record(&key, value.clone()));
             record.map_err(SnapshotDamage::InvalidRow)?;
+            rows.push((key, value));
         }
+        let rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
         metrics::counter!("holdfast_raft_snapshot_bytes_total", "direction" => "received")
             .increment(u64::try_from(chunk.rows.len()).unwrap_or(0));
         let FillingSlot {
             db, shard, slot, ..
         } = &self.slot;
-        let filled = db.fill(*shard, *slot, self.head.format, rows.into_iter());
+        let filled = db.fill(*shard, *slot, self.head.format, rows);
         filled.map_err(|error| self.slot.write_error(error))
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct StoredMembers {
     membership: Membership,
     /// The table of members, or the last proposal for one. Only shard 0 has one.
     table: BTreeMap<NodeId, Member>,
+    /// The cluster version, or the last proposal for one; 0 if it was never raised.
+    pub(crate) version: u32,
 }
 
 impl StoredMembers {
@@ -57,6 +59,7 @@ impl StoredMembers {
             match decode_command(command.clone()) {
                 Ok(Command::SetMembers(set)) => self.table = set.members,
                 Ok(Command::Recover(recover)) => self.table = recover.members,
+                Ok(Command::RaiseVersion { version }) => self.version = self.version.max(version),
                 Ok(_) | Err(_) => {}
             }
         }
@@ -91,6 +94,13 @@ pub(crate) fn read_shard(
             row.map(|row| decode_record(&StateKey::Members, row.into()))
         {
             members.table.clone_from(&table.members);
+        }
+        let key = StateKey::ClusterVersion;
+        let row = state.get(shard, saved.slot, &encode_key(&key))?;
+        if let Some(Ok(StateRecord::ClusterVersion(version))) =
+            row.map(|row| decode_record(&key, row.into()))
+        {
+            members.version = version;
         }
         members.membership = saved.membership.membership().clone();
         (lineage, next) = (saved.lineage(), saved.applied.index.saturating_add(1));

@@ -154,6 +154,7 @@ fn client_records(client_id: &ClientId, client: &Client) -> Substance {
         restored: false,
         widening: Default::default(),
         confirmed: 0,
+        extra_queues: 0,
     };
     let mut records = Substance::new();
     records.insert(StateKey::Session(client_id.clone()), (record, None));

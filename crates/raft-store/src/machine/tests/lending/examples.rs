@@ -268,3 +268,30 @@ fn seats_become_rows_at_version_9_and_survive_a_restart() {
     world.drain();
     assert_eq!((world.finished.len(), world.dropped.len()), (20, 0));
 }
+
+#[test]
+fn a_migrated_group_keeps_the_room_of_its_members_until_it_has_drained() {
+    for (version, room) in [(8, 10), (9, 20)] {
+        let mut world = World::new(1_000);
+        let limits = QueueLimits {
+            messages_max: 10,
+            ..LIMITS
+        };
+        for (shard, worker) in [(0, KINDS[0]), (1, KINDS[1])] {
+            world.apply(shard, &Command::RaiseVersion { version });
+            world.apply(shard, &Command::SetQueueLimits(limits));
+            world.connect(worker, true, 5);
+            world.disconnect(worker);
+            assert!((0..4).all(|_| world.try_publish(Qos::AtLeastOnce, false, shard)));
+        }
+        world.run_leaders();
+        world.shards[0].1.restart();
+        assert_eq!(publish(&mut world, 30), room - 8);
+        world.drain();
+        assert_eq!(world.finished.len(), room);
+        for worker in 0..world.workers.len() {
+            leave(&mut world, worker);
+        }
+        assert_eq!(publish(&mut world, 30), 10);
+    }
+}

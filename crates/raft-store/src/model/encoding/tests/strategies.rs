@@ -775,6 +775,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
             |(epoch, holder, formers, hosted, owner, queue, (own_window, lookahead))| {
                 StateRecord::Session {
                     confirmed: epoch.0 / 2,
+                    extra_queues: epoch.0.count_ones(),
                     widening: crate::model::state::Widening {
                         own_window,
                         lookahead,

@@ -249,6 +249,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         btree_map(shard(), any::<u64>(), 0..3),
     )
         .prop_map(|(awaited, last_report, taken)| LendingStatus {
+            is_migrating: last_report % 2 == 1,
             awaited,
             last_report,
             taken,

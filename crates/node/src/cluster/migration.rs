@@ -1,0 +1,138 @@
+//! Keeps clients out until the data is at cluster version 8, and every group has its queue (decision 0037).
+//!
+//! The nodes replay an older log under its own rules. Once they hold their leases, the leaders raise the
+//! version, move the queues of sessions to disk, and move the backlogs of groups (`groups/start.rs`). A new
+//! or restored cluster takes the same steps.
+//!
+//! Invariant: while a member runs an earlier release below version 8, this node raises no version, and so
+//! can be rolled back.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use raft_store::transport::identify::Identification;
+use raft_store::{BATCH_FORMAT, Feature, IdentifyError, Joiner, Machine, NodeId, ShardId};
+use tokio::time::timeout;
+
+use crate::cluster::broker::Broker;
+use crate::cluster::health::Check;
+use crate::cluster::{listed, upgrade};
+
+/// The lowest cluster version at which this release serves clients.
+pub(crate) const SERVING_VERSION_MIN: u32 = Feature::GroupQueues.version();
+
+/// How often the progress is updated in the readiness check.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the progress is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Whether this node has seen the end of the migration. Only a recovery repeats a part of it, and that
+/// requires a restart.
+#[derive(Debug, Default)]
+pub(crate) struct Migration(AtomicBool);
+
+impl Migration {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// Returns whether a peer runs a release that cannot share a cluster with this one.
+pub(crate) fn is_unsupported(peer: &Identification) -> bool {
+    match &peer.who {
+        Ok(who) => who.batch_format < SERVING_VERSION_MIN,
+        Err(error) => *error == IdentifyError::FirstRelease,
+    }
+}
+
+/// Returns the peers that are running an earlier release.
+pub(crate) fn outdated_peers(broker: &Broker) -> Vec<NodeId> {
+    let fresh = broker.config.cluster.node_down_after;
+    let mut peers = broker.peers();
+    peers.retain(|peer| {
+        let format = broker.reports.common_format([*peer].into_iter(), fresh);
+        (1..BATCH_FORMAT).contains(&format)
+    });
+    peers
+}
+
+/// Returns whether the cluster has yet to rise to [`SERVING_VERSION_MIN`] from an earlier release's data.
+fn has_older_data(broker: &Broker) -> bool {
+    let stored = broker.shards.history().cluster_version();
+    stored.max(upgrade::version(broker).active) < SERVING_VERSION_MIN
+}
+
+/// Returns why this node only follows the log, and leaves clients and leadership to its peers.
+pub(crate) fn obstacle(broker: &Broker) -> Option<String> {
+    if broker.migration.is_complete() || !has_older_data(broker) {
+        return None;
+    }
+    let outdated = outdated_peers(broker);
+    if outdated.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "an earlier release is running on {}, below cluster version {SERVING_VERSION_MIN}. If it is 0.2.0, \
+         run `holdfast upgrade finalize` there. Otherwise, stop and upgrade all nodes. This node can \
+         still be rolled back",
+        listed(&outdated)
+    ))
+}
+
+/// Returns whether the cluster may rise to [`SERVING_VERSION_MIN`] without a grace period. A node that
+/// holds its lease has heard from every member that is not down, and so knows their releases.
+pub(crate) fn may_start(broker: &Broker) -> bool {
+    !has_older_data(broker) || (broker.leased().is_some() && obstacle(broker).is_none())
+}
+
+/// Waits until the migration is complete, and reports its progress. The replicas must have caught up.
+pub(crate) async fn complete(broker: &Broker) {
+    let is_joined =
+        |it: &Machine| it.is_lending() && !it.awaited().any(|it| matches!(it, Joiner::Shard(_)));
+    let is_complete = || {
+        let zero = broker.shards.shard(ShardId::ZERO);
+        zero.is_some_and(|zero| zero.with_machine(is_joined))
+            && broker
+                .shards
+                .iter()
+                .all(|it| it.with_machine(Machine::is_lending))
+    };
+    let mut log_at = Instant::now();
+    if !has_older_data(broker) {
+        // A new cluster has nothing to report.
+        log_at += LOG_INTERVAL;
+    }
+    while !is_complete() {
+        let progress = obstacle(broker).unwrap_or_else(|| progress(broker));
+        broker.health.fail(Check::CaughtUp, &progress);
+        if Instant::now() >= log_at {
+            log_at = Instant::now() + LOG_INTERVAL;
+            tracing::info!(progress, "clients wait until the data is migrated");
+        }
+        timeout(CHECK_INTERVAL, broker.dispatch.routes.until(is_complete))
+            .await
+            .ok();
+    }
+    broker.migration.0.store(true, Ordering::Release);
+}
+
+/// Describes the current step.
+fn progress(broker: &Broker) -> String {
+    let version = upgrade::version(broker).active;
+    if version < SERVING_VERSION_MIN {
+        return format!(
+            "migrating the data: raising the cluster version from {version} to {SERVING_VERSION_MIN}"
+        );
+    }
+    let (mut sessions, mut messages) = (0, 0);
+    for shard in broker.shards.iter() {
+        sessions += shard.with_machine(Machine::pending_work).migrations;
+        messages += shard.with_machine(Machine::queued_for_groups);
+    }
+    if sessions > 0 {
+        return format!(
+            "migrating the data: the queues of {sessions} sessions have yet to move to disk"
+        );
+    }
+    format!("migrating the data: {messages} messages have moved to the queues of their groups")
+}
