@@ -486,6 +486,8 @@ fn only_a_stored_copy_passes_a_parked_message() {
         (3, "new", Some(9), true, "PUBLISH 3"),
         // Neither this copy nor the QoS 0 value below may pass the older value of its topic.
         (4, "old", Some(8), true, ""),
+        // With Retain As Published, a live message has RETAIN too.
+        (5, "other", Some(6), true, ""),
     ];
     for (number, topic, version, retain, outputs) in deliveries {
         let input = Input::Assigned {
@@ -499,9 +501,9 @@ fn only_a_stored_copy_passes_a_parked_message() {
         assert_eq!(tested.apply(input), outputs, "{number}");
     }
     tested.world.extent = Extent {
-        first_unassigned: 5,
-        first_queued: 5,
-        end: 5,
+        first_unassigned: 6,
+        first_queued: 6,
+        end: 6,
     };
     assert_eq!(tested.live("old", Some(10), Qos::AtLeastOnce), "");
     assert_eq!(
@@ -509,7 +511,7 @@ fn only_a_stored_copy_passes_a_parked_message() {
             read: 1,
             has_found: true
         }),
-        "PUBLISH 1, PUBLISH 2, PUBLISH 4, old=10"
+        "PUBLISH 1, PUBLISH 2, PUBLISH 4, PUBLISH 5, old=10"
     );
 }
 

@@ -12,6 +12,8 @@
 //! The next connection resends deliveries in the order of their positions. Only a stored copy therefore
 //! passes a parked delivery, and all others are parked behind it as *followers* (G2).
 
+mod waiting;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
@@ -19,7 +21,7 @@ use std::time::Duration;
 use codec::{Timestamp, TopicFilter, TopicName};
 
 use super::order::key;
-use super::{Assigned, Bound, Event, Live, Loss, Output, Sender, Step, bytes_of};
+use super::{Assigned, Bound, Event, Live, Loss, Output, Sender, Step};
 use crate::delivery::{Delivery, StoredMessage};
 
 /// How long after a read the live copies of its values are still recognized.
@@ -190,6 +192,12 @@ impl Replay {
             && step.facts.subscriptions_to(topic) == found.filters
     }
 
+    /// Returns whether a read covers a value.
+    fn covers(&self, message: &StoredMessage, step: &Step<'_>) -> bool {
+        let mut reads = self.reads.iter();
+        reads.any(|it| it.matching(message, step).is_some_and(|it| it.is_covered))
+    }
+
     /// Records that a message is sent, at a position if it has one.
     pub(super) fn record_sent(
         &mut self,
@@ -198,9 +206,7 @@ impl Replay {
         message: &StoredMessage,
         step: &Step<'_>,
     ) {
-        let mut reads = self.reads.iter().filter(|_| delivery.retain);
-        self.is_replaying =
-            reads.any(|it| it.matching(message, step).is_some_and(|it| it.is_covered));
+        self.is_replaying = delivery.retain && self.covers(message, step);
         self.stalls_at.take_if(|_| self.is_replaying);
         if let (true, Some((position, version))) =
             (self.is_replaying, position.zip(message.retained_version))
@@ -447,54 +453,5 @@ impl Sender {
             None if may_be_copy && !replay.parked.iter().any(is_on_topic) => Standing::Current,
             None => Standing::Early,
         }
-    }
-
-    /// Records that the head of the queue waits for the barrier of a read.
-    pub(super) fn await_barrier(&mut self) {
-        self.replay.get_or_insert_default().is_undecided = true;
-    }
-
-    /// Returns whether a delivery that waits for no read must follow those that do.
-    pub(super) fn follows_parked(&self, next: &Assigned, topic: &TopicName) -> bool {
-        let Some(replay) = self.replay.as_ref().filter(|it| !it.parked.is_empty()) else {
-            return false;
-        };
-        let may_be_stored_copy = next.delivery.retain && next.delivery.share.is_none();
-        !may_be_stored_copy || replay.has_follower(key(topic))
-    }
-
-    /// Sets a delivery of a hosted session aside. The rest of the window remains for the read.
-    pub(super) fn park(
-        &mut self,
-        mut assigned: Assigned,
-        topic: &TopicName,
-        standing: &Standing,
-        step: &mut Step<'_>,
-    ) {
-        assigned.delivery.body.unload();
-        let parked = &mut self.replay.get_or_insert_default().parked;
-        parked.push(Parked {
-            assigned,
-            topic: key(topic),
-            is_follower: matches!(standing, Standing::Current),
-        });
-        if parked.len() > usize::from(self.window / 2) {
-            self.interleave(step);
-        }
-    }
-
-    pub(super) fn stage(&mut self, live: Live, step: &mut Step<'_>) {
-        let replay = self.replay.get_or_insert_default();
-        replay.early_bytes = replay.early_bytes.saturating_add(bytes_of(&live.delivery));
-        replay.early.push(live);
-        let (messages, bytes) = step.facts.bounds().early;
-        if replay.early.len() > messages || replay.early_bytes > bytes {
-            self.interleave(step);
-        }
-    }
-
-    fn interleave(&mut self, step: &mut Step<'_>) {
-        step.out.push(Output::Noted(Event::Reached(Bound::Early)));
-        self.pass_reads(step, |_| true);
     }
 }

@@ -107,7 +107,7 @@ impl Sender {
         match standing {
             Standing::Dropped(loss) => self.discard(&next, topic, loss, step),
             Standing::Early => self.park(next, topic, &standing, step),
-            Standing::Current if self.follows_parked(&next, topic) => {
+            Standing::Current if self.follows_parked(&next, &message, step) => {
                 self.park(next, topic, &standing, step);
             }
             Standing::Undecided => {
