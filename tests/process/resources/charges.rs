@@ -8,7 +8,7 @@ use codec::{
 use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until, wire};
 
-use crate::harness::bulk::{Bulk, message};
+use crate::harness::bulk::{self, Bulk, message};
 use crate::harness::scene::options;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -294,4 +294,30 @@ async fn long_topics_of_topic_aliases_count_as_buffers() {
         node.buffers_bytes().await < 1e5
     })
     .await;
+}
+
+#[tokio::test]
+async fn small_subscribes_of_many_clients_do_not_pass_the_memory_limit_together() {
+    let node =
+        Measured::start("small_subscribes_of_many_clients_do_not_pass_the_memory_limit_together")
+            .await;
+    let mut clients = Vec::new();
+    for number in 0..200 {
+        clients.push(
+            node.connect(&ConnectOptions::persistent(format!("c{number}"), V5))
+                .await,
+        );
+    }
+    for (number, client) in clients.iter_mut().enumerate() {
+        let filters = Vec::from_iter((0..2_000).map(|it| format!("$share/g/{number}/{it}")));
+        let packets = Vec::from_iter(filters.chunks(40).map(|it| bulk::subscribe(V5, it)));
+        assert!(client.write(&packets.concat()).await);
+    }
+    for client in &mut clients {
+        for _ in 0..50 {
+            assert!(matches!(client.recv().await, Some(Packet::Suback(_))));
+        }
+    }
+    let peak = node.cluster.peak_resident_bytes(1) / MIB;
+    assert!(peak < 700, "{peak} MiB");
 }

@@ -9,6 +9,7 @@ mod admission;
 mod connect_queue;
 mod level;
 mod subscription_pace;
+mod subscription_permits;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -25,6 +26,7 @@ pub(crate) use self::connect_queue::Ticket;
 use self::level::{Level, Thresholds, Usage};
 use self::subscription_pace::SubscriptionPace;
 pub(crate) use self::subscription_pace::{Paced, TooLate};
+use self::subscription_permits::SubscriptionPermits;
 use crate::base::memory;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
@@ -61,6 +63,8 @@ pub(crate) struct Overload {
     has_many_fan_outs: AtomicBool,
     /// Paces requests that involve many subscriptions.
     pub(crate) subscriptions: SubscriptionPace,
+    /// Bounds the subscriptions whose memory is not in use yet.
+    pub(crate) subscription_permits: SubscriptionPermits,
 }
 
 impl Overload {
@@ -75,6 +79,7 @@ impl Overload {
             reserve: Reserve::default(),
             has_many_fan_outs: AtomicBool::new(false),
             subscriptions: SubscriptionPace::default(),
+            subscription_permits: SubscriptionPermits::new(),
         };
         overload.set_limits(limits);
         overload

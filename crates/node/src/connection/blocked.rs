@@ -218,6 +218,11 @@ impl Connection {
             subscribing.is_overtaken = !self.hold_ticket();
             return intake::decide(self.wire.peek(), &state);
         }
+        if blocked.is_some() {
+            self.cancel_permit();
+        } else if self.awaits_permit() {
+            return Some(Blocked::Subscribes);
+        }
         blocked
     }
 

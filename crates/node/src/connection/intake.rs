@@ -35,8 +35,9 @@ pub(super) enum Blocked {
     /// ends when every node has seen the change. The second ends after those messages, at a deadline, or
     /// as soon as the read would wait for the client.
     Subscribing,
-    /// Too many changes of subscriptions are in progress, by the client or after an ACL change. Ends when the
-    /// cluster has applied them. A response never waits for the client while this limit is reached.
+    /// Too many changes of subscriptions are in progress, by the client, after an ACL change, or on the whole
+    /// node. Ends when the cluster has applied them. No response that counts toward a reached limit waits for
+    /// a client.
     Subscribes,
     /// Too many PUBLISH packets are in progress. Ends when the shards and nodes have responded to the
     /// oldest. A slow subscriber, which may be this client, delays that until it makes progress or is

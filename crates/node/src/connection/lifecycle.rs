@@ -47,6 +47,7 @@ impl Connection {
 
     /// Sends DISCONNECT if appropriate, closes the socket, and records the end.
     async fn close(mut self: Box<Self>, end: End) {
+        self.subscriptions.permits = None;
         if end != End::IncarnationOver {
             // Propose the final acknowledgements. The shard rejects them if the epoch is stale.
             self.propose_acknowledgements(Duration::ZERO);

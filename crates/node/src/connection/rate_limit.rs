@@ -114,10 +114,15 @@ impl Connection {
         rates.is_some_and(|rates| rates.publish_at(next, Instant::now()).is_some())
     }
 
+    /// Estimates the subscriptions in the next packet from its size, if the packet is complete.
+    pub(super) fn subscriptions_in_next_packet(&self) -> Option<usize> {
+        Some(self.wire.peek().packet_bytes()? / BYTES_PER_SUBSCRIPTION)
+    }
+
     fn waits_for_slot(&mut self) -> bool {
         let start = match self.subscriptions.slot {
             SubscribeSlot::None => {
-                let count = self.wire.peek().packet_bytes().unwrap_or(0) / BYTES_PER_SUBSCRIPTION;
+                let count = self.subscriptions_in_next_packet().unwrap_or(0);
                 self.broker
                     .overload
                     .subscriptions

@@ -30,6 +30,7 @@ use crate::metrics::count::{self, AclAction};
 
 mod created;
 mod pending;
+mod permits;
 mod unsubscribe;
 
 use pending::Pending;
@@ -88,7 +89,9 @@ impl Connection {
         }
         let tag = self.tag();
         let packet_id = subscribe.packet_id;
+        self.hold_permit(tag);
         if accepted.is_empty() {
+            self.release_permit(tag);
             self.send_suback(packet_id, reason_codes);
             return Ok(());
         }
@@ -419,6 +422,7 @@ impl Connection {
     /// Starts the retained read once the change is visible everywhere. If there is nothing to read,
     /// sends SUBACK immediately.
     pub(super) fn on_visible(&mut self, tag: u64) {
+        self.release_permit(tag);
         match self.subscriptions.pending.get(&tag) {
             Some(Pending::Subscribe { reads_retained, .. }) => {
                 let awaits_barriers = *reads_retained && self.begin_retained_read(tag);

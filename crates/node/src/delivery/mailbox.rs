@@ -118,6 +118,12 @@ impl Queue {
     }
 }
 
+impl std::task::Wake for Mailbox {
+    fn wake(self: Arc<Self>) {
+        self.interrupt();
+    }
+}
+
 impl Mailbox {
     pub(crate) fn new(limits: LiveLimits, pressure: &Arc<Pressure>) -> Self {
         Self {

@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A request with fewer subscriptions is not paced.
-const SUBSCRIPTIONS_MIN: usize = 64;
+pub(super) const SUBSCRIPTIONS_MIN: usize = 64;
 /// Length of a slot per subscription: a few times what it costs a replica.
 const SLOT_PER_SUBSCRIPTION: Duration = Duration::from_micros(20);
 /// Requests with at least this many subscriptions have their own lane, so that they delay no
 /// smaller ones.
-const LARGE_MIN: usize = 1024;
+pub(super) const LARGE_MIN: usize = 1024;
 /// How early a slot to close may start. A late close delays a will, so only a storm is paced.
 const CLOSE_BURST: Duration = Duration::from_millis(500);
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use codec::{PacketId, ReasonCode, TopicFilter};
 use session::Subscription;
 
+use super::permits::Permits;
 use crate::connection::rate_limit::SubscribeSlot;
 
 /// The number of requests in progress, and the size of their filters, at which the next one waits.
@@ -26,6 +27,7 @@ pub(crate) struct PendingSubscriptions {
     /// may add that many in a shortage of memory or disk space, until the shortage is severe.
     pub(in crate::connection) restorable: usize,
     pub(in crate::connection) slot: SubscribeSlot,
+    pub(in crate::connection) permits: Option<Box<Permits>>,
     /// Whether more shared subscriptions must be suspended or resumed than could be in progress at once.
     pub(in crate::connection) is_recheck_unfinished: bool,
 }
