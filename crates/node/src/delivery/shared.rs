@@ -226,6 +226,12 @@ impl ShardOffer {
         } else if let Response::Published { matched: 1.., .. } = response {
             ShareResult::Placed
         } else {
+            if !matches!(response, Response::Published { .. }) {
+                tracing::error!(
+                    ?response,
+                    "unexpected shard response to a shared subscription message"
+                );
+            }
             ShareResult::NoMember
         };
         finish(self.0, outcome);
