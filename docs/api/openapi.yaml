@@ -2153,7 +2153,11 @@ paths:
                 properties:
                   declared:
                     type: boolean
-                required: [declared]
+                  dropped:
+                    type: integer
+                    minimum: 0
+                    description: The number of messages that were dropped, because the group had no member and has ended.
+                required: [declared, dropped]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2193,7 +2197,11 @@ paths:
                 properties:
                   declared:
                     type: boolean
-                required: [declared]
+                  dropped:
+                    type: integer
+                    minimum: 0
+                    description: The number of messages that were dropped, because the group had no member and has ended.
+                required: [declared, dropped]
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':

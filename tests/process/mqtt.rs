@@ -2,6 +2,7 @@
 
 mod early_disconnect;
 mod expiry;
+mod failing_jobs;
 mod former_wills;
 mod group_queues;
 mod input;

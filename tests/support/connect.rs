@@ -1,6 +1,6 @@
 //! Connection options and errors of test clients.
 
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroU32};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,8 @@ pub struct ConnectOptions {
     pub session_expiry_interval_s: u32,
     /// v5 only; `None` sends none.
     pub receive_maximum: Option<u16>,
+    /// Maximum Packet Size, v5 only.
+    pub packet_bytes_max: Option<NonZeroU32>,
     /// Keep Alive in seconds; 0 disables it.
     pub keep_alive_s: u16,
     /// Its delay and the properties of its message: v5 only.
@@ -43,6 +45,7 @@ impl ConnectOptions {
             clean_start: false,
             session_expiry_interval_s: PERSISTENT_EXPIRY_S,
             receive_maximum: None,
+            packet_bytes_max: None,
             keep_alive_s: 0,
             will: None,
             credentials: None,
@@ -144,6 +147,7 @@ impl ConnectOptions {
                 .receive_maximum
                 .filter(|_| is_v5)
                 .and_then(NonZeroU16::new),
+            maximum_packet_size: self.packet_bytes_max.filter(|_| is_v5),
             ..Connect::new(self.version, client_id)
         }
     }

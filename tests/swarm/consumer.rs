@@ -19,6 +19,9 @@ use crate::workload::{Consumer, Departure, Exit, Pace, Resumption, Stream, Visit
 /// How long a crashing consumer still reads after its last acknowledgement.
 const CRASH_DELAY: Duration = Duration::from_millis(200);
 
+/// How long a consumer waits for its batch to fill.
+const BATCH_DELAY: Duration = Duration::from_millis(500);
+
 struct Client {
     stage: Rc<Stage>,
     recipient: usize,
@@ -286,12 +289,26 @@ impl Client {
     /// Sends the acknowledgements that are due, and returns when the next one is.
     fn acknowledge(&mut self, open: &mut Open, pace: Pace) -> Duration {
         let now = self.stage.now();
+        if matches!(pace, Pace::SkipsOne) {
+            for (id, arrived) in std::mem::take(&mut self.owed) {
+                if self.numbers.get(&id) == Some(&0) {
+                    self.owed.push_back((id, arrived));
+                } else {
+                    self.settle(&mut open.link, id);
+                }
+            }
+        }
+        let (batch_len, batch_since) = (
+            self.owed.len(),
+            self.owed.front().map_or(now, |(_, at)| *at),
+        );
         while let Some(&(id, arrived)) = self.owed.front() {
             let due = match pace {
-                Pace::Fast | Pace::Thin(_) => now,
+                Pace::Batches(size) if batch_len < size => batch_since + BATCH_DELAY,
+                Pace::Fast | Pace::Thin(_) | Pace::Batches(_) => now,
                 Pace::Slow(work) => open.last_acknowledgement.max(arrived) + work,
                 Pace::Late(delay) | Pace::Reversed(delay) => arrived + delay,
-                Pace::Hung | Pace::Deaf => NEVER,
+                Pace::Hung | Pace::Deaf | Pace::SkipsOne => NEVER,
             };
             if due > now {
                 return due;

@@ -272,6 +272,8 @@ impl Draw {
             Pace::Slow(delay),
             Pace::Late(delay),
             Pace::Reversed(delay),
+            Pace::Batches(50),
+            Pace::SkipsOne,
             Pace::Hung,
             Pace::Deaf,
             Pace::Thin(rate),

@@ -143,6 +143,10 @@ pub(crate) enum Pace {
     Late(Duration),
     /// Acknowledges at this interval, the newest message first.
     Reversed(Duration),
+    /// Acknowledges this many messages at once, or those that it has after half a second.
+    Batches(usize),
+    /// Never acknowledges the first message of its stream, and acknowledges the others at once.
+    SkipsOne,
     /// Reads, but acknowledges nothing.
     Hung,
     /// Reads nothing after it has subscribed.

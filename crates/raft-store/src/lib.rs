@@ -86,7 +86,7 @@ pub mod proto {
 }
 
 pub use machine::{
-    Applied, BodyLookup, DeadJob, DueSession, DueWill, ExpiryScan, FormerWill, GroupView,
+    Applied, BodyLookup, DeadJob, Debtor, DueSession, DueWill, ExpiryScan, FormerWill, GroupView,
     LaterReplica, LentGroup, LentMember, Machine, MemberView, OutboxMarks, Outline, PendingWork,
     PresenceEvent, QueueExtent, ReadError, RetainedLookup, RetainedPage, SINK_PREFIX,
     SINK_TOKEN_PREFIX, SessionTally, SessionView, SharedItem, SinkQueue, StateError, StoredSession,
@@ -101,7 +101,10 @@ pub use model::command::{
 pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_message};
 pub use model::feature::Feature;
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
-pub use model::lending::{Declaration, GroupCommand, Joiner, SentLoan};
+pub use model::lending::{
+    DEAD_LETTER_GROUP, Declaration, GroupCommand, Joiner, LoanBody, SentLoan, every_group,
+    is_every_group,
+};
 pub use model::member_table::{Member, MemberTable};
 pub use model::membership::{Members, Progress};
 pub use model::paging::{Layout, QueueLimits};

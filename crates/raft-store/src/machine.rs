@@ -116,7 +116,7 @@ pub use expiry::ExpiryScan;
 pub use groups::{
     GroupView, MemberView, SharedItem, group_of_queue, group_queue_id, is_group_queue,
 };
-pub use lending::{DeadJob, LentGroup, LentMember};
+pub use lending::{DeadJob, Debtor, LentGroup, LentMember};
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
@@ -453,7 +453,7 @@ impl Machine {
             Command::SetSettings(changes) => self.set_settings(index, changes, effects),
             Command::ImportSession(import) => self.import_session(*import, effects),
             Command::Recover(recover) => self.recover(recover, effects),
-            Command::RaiseVersion { version } => self.raise_version(version),
+            Command::RaiseVersion { version } => self.raise_version(version, effects),
             Command::PublishWill(will) => self.publish_will(will, effects),
             Command::Place { number, to } => self.place(number, to, effects),
             Command::Claim { target, number } => self.claim(target, number),

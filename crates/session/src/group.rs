@@ -10,13 +10,19 @@
 //! # Invariants
 //! 1. Each job is exactly one of queued, ready, lent, dead, acknowledged, or counted as dropped.
 //! 2. A job that is lent at QoS 2 or 0 is sent to at most one session.
-//! 3. No loan waits at a member.
+//! 3. No loan waits behind the queue of a member.
 //! 4. When nothing is due, no member with a free window has a job that it may take.
 //! 5. The first transmissions of the jobs of one key are in order, unless a member declines or stalls.
 //! 6. Each job holds one reference to its body, and the rows restore an equal lender.
+//! 7. A job is dropped as declined only if every member has declined it, offline ones included.
+//! 8. Failures end a job only if it was its member's only suspect one, and never end a dead letter.
 
 mod borrower;
+mod classes;
+mod declines;
 mod entries;
+mod failures;
+pub(crate) mod history;
 mod lender;
 mod lending;
 mod members;
@@ -24,7 +30,10 @@ mod owners;
 mod protocol;
 mod queries;
 mod rows;
+mod stalls;
 pub mod suspended;
+pub(crate) mod turns;
+mod version_8;
 
 pub use borrower::{Borrower, BorrowerState};
 pub use lender::{Extent, Input, Lender, Loss, Output, Queues};

@@ -72,3 +72,10 @@ pub use parts::{
 };
 pub use session::Session;
 pub use subscriptions::effective_qos;
+
+/// Items for the other crates of this workspace. Like all hidden items, they may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::group::history::History;
+    pub use crate::group::turns::Turns;
+}

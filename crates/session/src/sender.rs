@@ -141,7 +141,7 @@ impl Sender {
                 position,
                 packet_id,
                 delivery,
-            } => self.enqueue(position, packet_id, delivery),
+            } => self.enqueue(position, packet_id, delivery, step),
             Input::Released {
                 packet_id,
                 reason_code,
@@ -270,7 +270,7 @@ impl Sender {
                     position,
                     packet_id,
                     delivery,
-                } => self.enqueue(position, packet_id, delivery),
+                } => self.enqueue(position, packet_id, delivery, step),
                 Resend::Pubrel { packet_id, .. } => {
                     self.in_flight.await_release(packet_id);
                     self.in_flight
@@ -300,7 +300,7 @@ impl Sender {
                     position,
                     packet_id,
                     delivery,
-                } => self.enqueue(position, packet_id, delivery),
+                } => self.enqueue(position, packet_id, delivery, step),
                 Resend::Pubrel { packet_id, .. } if self.in_flight.awaits_release(packet_id) => {
                     self.in_flight
                         .release(packet_id, ReasonCode::Success, step.out);
@@ -310,11 +310,14 @@ impl Sender {
         }
     }
 
-    fn enqueue(&mut self, position: u64, packet_id: PacketId, delivery: Delivery) {
+    fn enqueue(&mut self, position: u64, packet_id: PacketId, delivery: Delivery, step: &Step<'_>) {
         if position <= self.assigned {
             return;
         }
         self.assigned = position;
+        if delivery.share.is_some() && self.has_marks() {
+            self.move_marks(position, step);
+        }
         if self.is_hosted && !may_wait_ahead(&delivery) {
             self.demand.reset();
         }
@@ -324,6 +327,24 @@ impl Sender {
             packet_id,
             delivery,
         });
+    }
+
+    /// Follows a loan that may have passed the queue, which moves the queued deliveries up by one position.
+    fn move_marks(&mut self, loan: u64, step: &Step<'_>) {
+        let end = step.facts.extent(self.assigned).end;
+        let held = self.order.iter_mut().flat_map(|it| it.marks_mut());
+        let reads = self.replay.iter_mut().flat_map(|it| it.marks_mut());
+        for mark in held.chain(reads) {
+            if loan < *mark && *mark < end {
+                *mark += 1;
+            }
+        }
+    }
+
+    /// Returns the positions of the deliveries that wait for the client's window or socket.
+    #[doc(hidden)]
+    pub fn unsent_positions(&self) -> impl Iterator<Item = u64> {
+        self.queue.iter().map(|it| it.position)
     }
 
     /// Returns deliveries that were set aside to the queue, ahead of all later ones (G4).

@@ -172,6 +172,18 @@ impl Session {
         self.outbound.beyond(window)
     }
 
+    /// Puts a loan in flight ahead of the queue, even beyond the window, and returns its position unless it has
+    /// expired. Every queued delivery then has the next higher position, also in the owner's backlog.
+    #[doc(hidden)]
+    pub fn send_loan(
+        &mut self,
+        now: Timestamp,
+        delivery: Delivery,
+        out: &mut Vec<Output>,
+    ) -> Option<u64> {
+        self.outbound.send_first(now, delivery, out)
+    }
+
     /// Removes a delivery in flight without an acknowledgement. The owner must then fill the window.
     pub fn purge_in_flight(&mut self, position: u64, out: &mut Vec<Output>) {
         self.outbound.remove(position, out);

@@ -12,6 +12,8 @@
 
 #[path = "group/examples.rs"]
 mod examples;
+#[path = "group/failing.rs"]
+mod failing;
 #[path = "group/world.rs"]
 mod world;
 
@@ -38,6 +40,7 @@ fn step(world: &mut World, (kind, who, how): (u8, usize, usize), is_orderly: boo
                     // The second group is sticky.
                     key: u32::try_from(who % 3).ok().filter(|_| which == 1),
                     expires_in_ms: (how % 7 == 0).then_some(500),
+                    is_dead_letter: how % 11 == 0,
                 };
                 world.publish(which, spec);
             }
@@ -79,6 +82,9 @@ fn step(world: &mut World, (kind, who, how): (u8, usize, usize), is_orderly: boo
             before: u64::MAX,
             loss: Loss::Purged,
         }),
+        100..108 => world.restart(worker, which),
+        108..110 => drop(world.time_out()),
+        110 => world.upgrade(),
         _ => world.bury(which),
     }
 }
@@ -88,10 +94,14 @@ proptest! {
 
     #[test]
     fn random_schedules_keep_the_invariants_and_drain(
-        steps in prop::collection::vec((0_u8..100, 0_usize..1_000, 0_usize..1_000), 0..500),
+        steps in prop::collection::vec((0_u8..111, 0_usize..1_000, 0_usize..1_000), 0..500),
         is_orderly: bool,
+        starts_current in prop::bool::weighted(0.75),
     ) {
-        let mut world = World::new(WORKERS);
+        let mut world = World::at_version_8(WORKERS);
+        if starts_current {
+            world.upgrade();
+        }
         world.checks_order = is_orderly;
         for numbers in steps {
             step(&mut world, numbers, is_orderly);

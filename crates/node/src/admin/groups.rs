@@ -155,7 +155,10 @@ pub(super) async fn declare(
     )
     .await?;
     import::wait_until_visible(broker, &local, ShardId::ZERO).await?;
-    ok(GroupChanged { declared: true })
+    ok(GroupChanged {
+        declared: true,
+        dropped: 0,
+    })
 }
 
 /// Handles `DELETE /groups`. The group then ends with its last member.
@@ -164,7 +167,7 @@ pub(super) async fn remove(
     Params(params): Params<RemoveParams>,
 ) -> Reply<GroupChanged> {
     let broker = &state.cluster()?.broker;
-    let (_, client_id) = parse(&params.filter)?;
+    let (filter, client_id) = parse(&params.filter)?;
     let local = broker.serving().ok_or_else(Problem::no_quorum)?;
     let absent = || {
         Problem::not_found(format!(
@@ -176,9 +179,21 @@ pub(super) async fn remove(
     let view = session(broker, &client_id)
         .filter(is_declared)
         .ok_or_else(absent)?;
+    let group = Arc::new(filter);
+    let jobs = || {
+        broker
+            .shards
+            .shard(ShardId::ZERO)?
+            .with_machine(|it| it.jobs_of(&group))
+    };
+    let before = jobs().unwrap_or(0);
     let purged = session_purge::purge(broker, &local, &view).await;
     purged.map_err(|error| Problem::unavailable(error.to_string()))?;
-    ok(GroupChanged { declared: false })
+    let dropped = if jobs().is_none() { before } else { 0 };
+    ok(GroupChanged {
+        declared: false,
+        dropped,
+    })
 }
 
 /// Returns the dead-letter topic of a declaration, and its limit on deliveries.

@@ -397,7 +397,7 @@ impl Sending<'_> {
                 self.outcome.refused |= *rejected;
             }
             Mail::Shared { outcome, .. } => {
-                self.outcome.matched |= *outcome == ShareResult::Placed;
+                self.outcome.matched |= matches!(outcome, ShareResult::Placed | ShareResult::Full);
                 self.outcome.refused |= *outcome == ShareResult::Full;
             }
             Mail::FannedOut { rejected, .. } => {

@@ -114,4 +114,7 @@ pub(crate) struct NewGroup {
 pub(crate) struct GroupChanged {
     /// Whether the group is declared now.
     pub(crate) declared: bool,
+    /// The number of messages that were dropped, because the group had no member and has ended.
+    #[serde(default)]
+    pub(crate) dropped: u64,
 }

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use super::api::{ApiArguments, Document, query};
 use super::list::{List, ListArguments, Page, Remainder};
-use super::output::{OutputFormat, cell, print_result, printable, table, yes_no};
+use super::output::{OutputFormat, cell, counted, print_result, printable, table, yes_no};
 use super::{CliError, example};
 use crate::api::groups::{Group, GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
 use crate::config::parse_size;
@@ -148,11 +148,12 @@ pub(super) fn groups(arguments: &GroupsArguments, format: OutputFormat) -> Resul
         }
         GroupsCommand::Remove { api, filter } => {
             let changed: Document<GroupChanged> = api.api()?.delete(&path_of(filter))?;
-            print_result(
-                format,
-                &changed,
-                &format!("{} is no longer declared", printable(filter)),
-            );
+            let mut text = format!("{} is no longer declared", printable(filter));
+            if changed.parsed.dropped > 0 {
+                let dropped = counted(changed.parsed.dropped, "message");
+                text = format!("{text}. It had no member, and has ended with {dropped} dropped");
+            }
+            print_result(format, &changed, &text);
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 pub(crate) mod backlog;
 mod courier;
 mod duties;
+mod grace;
 mod room;
 pub(crate) mod stalls;
 pub(crate) mod start;

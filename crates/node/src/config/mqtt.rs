@@ -44,8 +44,8 @@ pub(crate) struct MqttConfig {
     /// `shared_grace`: how long an offline member of a shared subscription keeps its messages. Default
     /// 5 s.
     pub(crate) shared_grace: Duration,
-    /// `shared_ack_timeout`: a member that acknowledges nothing for this long is disconnected if its
-    /// group has another. Default 60 s; 0 means never.
+    /// `shared_ack_timeout`: a member that acknowledges nothing for this long is disconnected if
+    /// another can take its messages. Default 60 s; 0 means never.
     pub(crate) shared_ack_timeout: Duration,
     /// `wildcard_subscriptions`. Default true. If false, filters with `+` or `#` are rejected
     /// (0xA2).

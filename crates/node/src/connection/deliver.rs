@@ -149,10 +149,10 @@ impl Connection {
             }
             Output::Record(acknowledgement) => {
                 trace::taken(self.client.client_id.as_str(), acknowledgement);
+                self.follow_decline(acknowledgement);
                 match &mut self.session_store {
                     SessionStore::Hosted(hosted) => hosted.acknowledgements.push(acknowledgement),
                     SessionStore::Transient(_) => {
-                        self.return_declined(acknowledgement);
                         self.apply_to_session(acknowledgement.into())?;
                     }
                 }
@@ -306,11 +306,9 @@ impl Connection {
 
     /// Passes a delivery that a transient session has put in flight to the sender. The session never
     /// sends it again, so the memory is free once it is written, even if the client does not
-    /// acknowledge it. Only a message of a shared subscription may still go to another member.
+    /// acknowledge it.
     fn on_assigned(&mut self, position: u64, packet_id: PacketId, delivery: Delivery) {
-        if let SessionStore::Transient(session) = &mut self.session_store
-            && delivery.share.is_none()
-        {
+        if let SessionStore::Transient(session) = &mut self.session_store {
             session.unload_in_flight(position);
         }
         self.inform_sender(Input::Assigned {

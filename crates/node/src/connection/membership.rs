@@ -6,11 +6,12 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::{Qos, TopicFilter};
-use raft_store::{GroupCommand, Machine, Shard, ShardId};
+use codec::{PublishHeader, Qos, TopicFilter, TopicForm, encoded_publish_len};
+use raft_store::{Feature, GroupCommand, Machine, Shard, ShardId};
 use session::group::{Borrower, Loan, MemberId, Outcome, Status, grant_of, suspended};
+use session::internal::Turns;
 use session::sender::Acknowledgement;
-use session::{Body, Output, StoredMessage, Subscription};
+use session::{Body, Delivery, Output, StoredMessage, Subscription};
 
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::Connection;
@@ -18,8 +19,8 @@ use crate::connection::deliver::at_most_once;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::seen::Change;
-use crate::metrics::causes::{CloseCause, LossCause};
-use crate::metrics::count;
+use crate::delivery::stamp;
+use crate::metrics::causes::CloseCause;
 
 /// The window of a member whose loans are all at QoS 0, which Receive Maximum does not limit.
 const WINDOW_AT_MOST_ONCE: u16 = 100;
@@ -33,6 +34,10 @@ pub(super) struct Membership {
     subscriptions: BTreeMap<TopicFilter, Subscription>,
     /// How many of them are at QoS 1 or 2.
     acknowledged_subscriptions: usize,
+    /// The loans that may pass the queue of a clean session.
+    turns: Turns,
+    /// Whether a job was declined under the client's current rights.
+    has_declined: bool,
     /// What was last reported of the client.
     is_stalled: bool,
     /// The tag of the newest report, until shard 0 has applied it.
@@ -100,10 +105,12 @@ impl Connection {
 
     /// Ends a pass: reports what it has changed, and what the node has observed of the member.
     pub(super) fn settle_membership(&mut self) {
-        let Some(membership) = &mut self.membership else {
-            return;
-        };
         let is_stalled = self.mailbox.member.is_stalled();
+        // A resumed session may have jobs of a group that it has left.
+        if self.membership.is_none() && !is_stalled {
+            return;
+        }
+        let membership = self.membership.get_or_insert_default();
         if mem::replace(&mut membership.is_stalled, is_stalled) != is_stalled {
             if let Some(borrower) = &mut membership.borrower {
                 borrower.set_status(status(is_stalled));
@@ -131,7 +138,10 @@ impl Connection {
 
     /// Makes the last report, which returns the loans. No mail may be processed afterward.
     pub(super) fn end_membership(&mut self) {
-        if let Some(borrower) = self.borrower() {
+        if let Some(borrower) = self.membership.as_mut().and_then(|it| it.borrower.as_mut()) {
+            for position in self.sender.unsent_positions() {
+                borrower.settle(position, Outcome::Unsent);
+            }
             borrower.set_status(Status::Ended);
             self.report_loans();
         }
@@ -143,7 +153,8 @@ impl Connection {
             // They would wait in the inbox for as long as the client does not read.
             (_, Some(it)) if it.is_stalled && !self.has_output_capacity() => 0,
             (SessionStore::Transient(session), Some(it)) if it.acknowledged_subscriptions > 0 => {
-                session.free_window()
+                let loans = it.borrower.as_ref().map_or(0, |it| it.state().loans.len());
+                it.turns.free(session, session.queue_len() > 0, loans)
             }
             (SessionStore::Transient(_) | SessionStore::Hosted(_), _) => WINDOW_AT_MOST_ONCE,
         }
@@ -257,31 +268,25 @@ impl Connection {
         };
         let (mut outputs, mut position) = (Vec::new(), None);
         let mut outcome = Outcome::Done;
-        match &mut self.session_store {
-            SessionStore::Transient(session) if delivery.qos != Qos::AtMostOnce => {
-                // The session never resends, so it keeps only a reference.
-                delivery.body = Body::Stored(message.reference());
-                session.apply(self.now, session::Input::Deliver(delivery), &mut outputs);
-                if let Some(Output::Send {
-                    position: sent,
-                    delivery,
-                    ..
-                }) = outputs.first_mut()
-                {
-                    (position, delivery.body) = (*sent, Body::Here(message));
-                }
-            }
-            SessionStore::Transient(_) | SessionStore::Hosted(_)
-                if self.client.may_receive(&message.message.topic) =>
-            {
+        if let SessionStore::Transient(session) = &mut self.session_store
+            && delivery.qos != Qos::AtMostOnce
+        {
+            // The session never resends, so it keeps only a reference.
+            delivery.body = Body::Stored(message.reference());
+            position = session.send_loan(self.now, delivery, &mut outputs);
+            if let Some(Output::Send { delivery, .. }) = outputs.first_mut() {
                 delivery.body = Body::Here(message);
-                self.inform_sender(at_most_once(delivery));
             }
-            SessionStore::Transient(_) | SessionStore::Hosted(_) => {
-                outcome = Outcome::Declined {
-                    keep: Duration::ZERO,
-                }
-            }
+        } else if self.client.may_receive(&message.message.topic)
+            && self.fits_client(&delivery, &message)
+        {
+            delivery.body = Body::Here(message);
+            self.inform_sender(at_most_once(delivery));
+        } else {
+            self.membership.get_or_insert_default().has_declined = true;
+            outcome = Outcome::Declined {
+                keep: Duration::ZERO,
+            };
         }
         match (self.borrower(), position) {
             (Some(borrower), Some(position)) => borrower.on_sent(position),
@@ -309,37 +314,82 @@ impl Connection {
         }))
     }
 
+    /// Returns whether a job at QoS 0 is within the client's Maximum Packet Size.
+    fn fits_client(&self, delivery: &Delivery, stored: &StoredMessage) -> bool {
+        let header = PublishHeader {
+            dup: false,
+            qos: Qos::AtMostOnce,
+            retain: delivery.retain,
+            packet_id: None,
+            topic_form: TopicForm::Name,
+            waited_s: 0,
+            subscription_identifiers: &delivery.identifiers,
+        };
+        let unstamped = stamp::unstamped(&stored.message);
+        let message = unstamped.as_ref().unwrap_or(&stored.message);
+        encoded_publish_len(&header, message, self.client.version)
+            .is_ok_and(|len| len <= self.client.packet_bytes_max)
+    }
+
     /// Settles the loans that a transient session has finished with.
     pub(super) fn follow_session(&mut self, outputs: &[Output]) {
-        if let Some(borrower) = self.borrower() {
+        if let Some(Membership {
+            borrower: Some(borrower),
+            turns,
+            ..
+        }) = self.membership.as_deref_mut()
+            && let SessionStore::Transient(session) = &self.session_store
+        {
             borrower.follow(outputs);
+            turns.follow(session, session.queue_len() > 0, outputs);
         }
     }
 
-    /// Returns a delivery that the sender of a transient session declines. The session ends it next.
-    pub(super) fn return_declined(&mut self, acknowledgement: Acknowledgement) {
-        let (
-            Acknowledgement::Decline {
-                packet_id, keep_s, ..
-            },
-            SessionStore::Transient(session),
-        ) = (acknowledgement, &self.session_store)
+    /// Follows an acknowledgement that may be a decline. A transient session returns the job here, and ends its
+    /// delivery next. A hosted one does both in its shard.
+    pub(super) fn follow_decline(&mut self, acknowledgement: Acknowledgement) {
+        let Acknowledgement::Decline {
+            packet_id, keep_s, ..
+        } = acknowledgement
         else {
             return;
         };
-        let position = session
-            .unacknowledged(packet_id)
-            .map(|(position, _)| position);
-        let outcome = Outcome::Declined {
-            keep: Duration::from_secs(keep_s.into()),
-        };
-        if !self
-            .borrower()
-            .zip(position)
-            .is_some_and(|(it, position)| it.settle(position, outcome))
+        let membership = self.membership.get_or_insert_default();
+        membership.has_declined = true;
+        if let SessionStore::Transient(session) = &self.session_store
+            && let Some((position, _)) = session.unacknowledged(packet_id)
+            && let Some(borrower) = &mut membership.borrower
         {
-            // It was assigned to this member before groups had queues.
-            count::dropped(LossCause::NoMember);
+            borrower.settle(
+                position,
+                Outcome::Declined {
+                    keep: Duration::from_secs(keep_s.into()),
+                },
+            );
+        }
+    }
+
+    /// Asks for the jobs that were declined under the client's previous rights.
+    pub(super) fn withdraw_declines(&mut self) {
+        let has_declined = self
+            .membership
+            .as_mut()
+            .is_some_and(|it| mem::take(&mut it.has_declined));
+        if !has_declined {
+            return;
+        }
+        if let Some(borrower) = self.borrower() {
+            borrower.withdraw_declines();
+        }
+        // At cluster version 8, declines expire.
+        let shard = self.session_store.shard(&self.broker, &self.client);
+        if shard.is_some_and(|shard| shard.with_machine(|it| it.has(Feature::JobRules))) {
+            self.propose_acknowledgements(Duration::ZERO);
+            let (command, tag) = (
+                GroupCommand::WithdrawDeclines(self.client.client_id.clone()),
+                self.tag(),
+            );
+            self.command(self.client.shard, tag, &command.into());
         }
     }
 }

@@ -296,7 +296,7 @@ impl PendingPublishes {
     ) -> Result<(), Refusal> {
         if let Some(publish) = self.find(tag) {
             publish.record_response();
-            publish.matched |= outcome == ShareResult::Placed;
+            publish.matched |= matches!(outcome, ShareResult::Placed | ShareResult::Full);
             if outcome == ShareResult::Full {
                 publish.found_full_queue(report);
             }

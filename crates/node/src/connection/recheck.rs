@@ -66,6 +66,7 @@ impl Connection {
         }
         self.recheck_subscriptions();
         self.report_rights();
+        self.withdraw_declines();
         Ok(())
     }
 

@@ -165,9 +165,9 @@ impl RouteMap {
         tables.shared.place(filter, qos, tried, affinity)
     }
 
-    /// Returns the shards and nodes that have members of a group, with the number at each.
-    pub(crate) fn group_members(&self, filter: &TopicFilter) -> u64 {
-        self.tables.read().shared.members(filter)
+    /// From now on, sends one copy of a QoS 1 or 2 message for all groups. Shard 0 must support that.
+    pub(crate) fn address_groups_together(&self) {
+        self.tables.read().shared.address_together();
     }
 
     /// Applies the route changes of one log entry. Returns whether the entry changes routes,

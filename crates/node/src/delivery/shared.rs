@@ -11,7 +11,7 @@ use std::time::Duration;
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use raft_store::{
     Command, Epoch, NodeId, OutboxTarget, Refusal, Response, ShardId, encode_message,
-    model::command,
+    is_every_group, model::command,
 };
 use router::Affinity;
 
@@ -79,7 +79,7 @@ impl SharedMessage {
             publisher,
             epoch: Some(epoch),
             filter,
-            message: message.detached(),
+            message: message.clone(),
             expires_at: clock::expires_at(message),
             waiter,
         }
@@ -165,7 +165,17 @@ impl LocalIncarnation {
             message: shared.message,
         });
         let idle = shared.waiter.as_ref().map_or(Duration::ZERO, |it| it.idle);
-        let waiter = CommandWaiter::Shared(Box::new(ShardOffer(shared.waiter)));
+        let waiter = match shared.waiter {
+            // The shard responds as for a message to its sessions, and counts the losses itself.
+            Some(SharedWaiter { mailbox, tag, .. }) if is_every_group(&shared.filter) => {
+                CommandWaiter::Connection {
+                    mailbox,
+                    tag,
+                    since: None,
+                }
+            }
+            waiter => CommandWaiter::Shared(Box::new(ShardOffer(waiter))),
+        };
         self.propose_delayed(self.delay_after(shard, idle), shard, &command, waiter);
     }
 

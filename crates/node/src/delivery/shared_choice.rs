@@ -1,11 +1,11 @@
 //! Chooses the target of a shared subscription message: shard 0 at QoS 1 and 2, and at QoS 0 a node that
 //! has members, as far as this node knows.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use codec::{Qos, TopicFilter, TopicName};
-use raft_store::{NodeId, RouteTarget, ShardId};
+use raft_store::{NodeId, RouteTarget, ShardId, every_group};
 use router::{Affinity, Members, SharedTable, choose};
 
 /// A shard or node that can deliver a message to one of its members.
@@ -20,7 +20,7 @@ pub(crate) enum GroupTarget {
 /// A group that matches a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SharedRoute {
-    /// The group's filter, including `$share/`.
+    /// The group's filter, including `$share/`, or [`every_group`].
     pub(crate) filter: Arc<TopicFilter>,
     /// The chosen target; `None` if there is none for this QoS.
     pub(crate) place: Option<GroupTarget>,
@@ -38,6 +38,8 @@ enum Choice {
 pub(crate) struct SharedRoutes {
     table: SharedTable<RouteTarget, u32>,
     rotation: AtomicU64,
+    /// Set once shard 0 finds the groups of a message itself.
+    every_group: OnceLock<Option<Arc<TopicFilter>>>,
 }
 
 impl SharedRoutes {
@@ -69,7 +71,14 @@ impl SharedRoutes {
         affinity: impl Fn(&TopicFilter) -> Option<Affinity>,
     ) -> Vec<SharedRoute> {
         let mut routes = Vec::new();
-        self.table.for_each_group(topic, |filter, members| {
+        let every_group = self.every_group.get().filter(|_| qos != Qos::AtMostOnce);
+        self.table.for_each_group(topic, |mut filter, members| {
+            if let Some(Some(every_group)) = every_group {
+                if !routes.is_empty() {
+                    return;
+                }
+                filter = every_group;
+            }
             routes.push(SharedRoute {
                 filter: Arc::clone(filter),
                 place: self.target(members, qos, &[], || affinity(filter)),
@@ -89,16 +98,9 @@ impl SharedRoutes {
         self.target(self.table.members(filter), qos, tried, || affinity)
     }
 
-    /// Counts the connected members of a group that receive QoS 1 and 2.
-    pub(crate) fn members(&self, filter: &TopicFilter) -> u64 {
-        let members = self.table.members(filter);
-        let connected = members.iter().filter(|(target, _)| {
-            matches!(
-                target,
-                RouteTarget::Node(_) | RouteTarget::ConnectedShard(_)
-            )
-        });
-        connected.map(|(_, count)| u64::from(*count)).sum()
+    /// Makes [`Self::route`] return one route for all groups at QoS 1 and 2.
+    pub(crate) fn address_together(&self) {
+        self.every_group.get_or_init(every_group);
     }
 
     fn target(

@@ -311,6 +311,17 @@ impl Bodies {
         self.cached.get(&id)?.content.as_ref()
     }
 
+    /// Returns a message, from disk if necessary.
+    pub(super) fn message(&mut self, id: u64) -> Option<Message> {
+        let record = self
+            .content_record(id)
+            .map_or_else(|| self.reader.record(&StateKey::Body(id)), Ok);
+        let StateRecord::Body { message, .. } = self.reader.checked(record)? else {
+            return None;
+        };
+        Some(message)
+    }
+
     /// Puts the content into `body`, if it is in memory.
     pub(super) fn resolve(&self, body: &mut Body) {
         if let Some(content) = self.content(body.id()) {

@@ -18,7 +18,7 @@ use session::BodyRef;
 
 use super::Machine;
 use super::publish::{Original, Reached};
-use super::steps::SESSION_COST;
+use super::steps::{JOB_COST, SESSION_COST};
 use crate::model::command::{Effect, Response};
 use crate::model::paging::{FanOut, Pass};
 use crate::model::state::StateKey;
@@ -64,6 +64,11 @@ fn memory(fan_out: &FanOut) -> usize {
     let text = fan_out.topic.as_bytes().len();
     let text = text.saturating_add(fan_out.publisher.as_str().len());
     text.saturating_add(OVERHEAD_BYTES)
+}
+
+/// Returns the units of work for one recipient.
+fn cost(fan_out: &FanOut) -> u64 {
+    if fan_out.is_job { JOB_COST } else { 1 }
 }
 
 fn units(count: usize) -> u64 {
@@ -198,19 +203,24 @@ impl Machine {
         units(self.fan_outs.bytes)
     }
 
-    /// Returns whether more than `count` sessions of this shard subscribe to a topic. O(`count`).
+    /// Returns whether more than `count` sessions or groups of this shard subscribe to a topic. O(`count`).
     #[must_use]
     pub fn has_more_subscribers(&self, topic: &TopicName, count: usize) -> bool {
-        (self.router).route(topic, None, count, |_| false, &mut Vec::new())
+        let has_more = |is_job| {
+            self.recipients(is_job)
+                .route(topic, None, count, |_| false, &mut Vec::new())
+        };
+        has_more(false) || has_more(true)
     }
 
     /// Leaves a message to steps, and returns the number of its fan-out.
-    pub(super) fn defer(&mut self, publisher: &ClientId, message: &Original<'_>) -> Option<u64> {
+    pub(super) fn defer(&mut self, message: &Original<'_>) -> Option<u64> {
         let paging = self.paging.as_mut()?;
         let number = paging.next_fan_out;
         paging.next_fan_out = number.saturating_add(1);
         let fan_out = FanOut {
-            publisher: publisher.clone(),
+            publisher: message.publisher.clone(),
+            is_job: message.is_job,
             body: message.body.id,
             topic: message.topic.detached(),
             qos: message.qos,
@@ -293,9 +303,14 @@ impl Machine {
         quantum: u64,
     ) -> (Vec<Run<'a>>, Option<ClientId>) {
         let after = self.fan_outs.pass(publisher).map(|pass| &pass.after);
-        let by_topic = || messages.chunk_by(|(_, a), (_, b)| a.fan_out.topic == b.fan_out.topic);
+        let by_topic = || {
+            messages.chunk_by(|(_, a), (_, b)| {
+                a.fan_out.topic == b.fan_out.topic && a.fan_out.is_job == b.fan_out.is_job
+            })
+        };
         let per_session = units(by_topic().count()).saturating_mul(SESSION_COST);
-        let per_session = per_session.saturating_add(units(messages.len())).max(1);
+        let deliveries = messages.iter().map(|(_, it)| cost(&it.fan_out)).sum();
+        let per_session = per_session.saturating_add(deliveries).max(1);
         let sessions_max = usize::try_from((quantum / per_session).max(1)).unwrap_or(usize::MAX);
         let mut upto: Option<ClientId> = None;
         let mut runs = Vec::new();
@@ -305,8 +320,13 @@ impl Machine {
             };
             let (topic, mut matches) = (&first.fan_out.topic, Vec::new());
             let is_publisher = |subscriber: &ClientId| subscriber == publisher;
-            let has_more =
-                (self.router).route(topic, after, sessions_max, is_publisher, &mut matches);
+            let has_more = self.recipients(first.fan_out.is_job).route(
+                topic,
+                after,
+                sessions_max,
+                is_publisher,
+                &mut matches,
+            );
             if let Some(last) = matches.last().filter(|_| has_more)
                 && upto.as_ref().is_none_or(|upto| last.subscriber < *upto)
             {
@@ -325,6 +345,8 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         let message = Original {
+            publisher: &fan_out.publisher,
+            is_job: fan_out.is_job,
             body: *body,
             topic: &fan_out.topic,
             qos: fan_out.qos,
@@ -333,7 +355,7 @@ impl Machine {
         };
         let mut reached = Reached::default();
         self.deliver_to(matched, &message, &mut reached, effects);
-        self.budget.spend(1);
+        self.budget.spend(cost(fan_out));
         if reached.rejected
             && let Some(pending) = self.fan_outs.pending.get_mut(&number)
             && !std::mem::replace(&mut pending.fan_out.rejected, true)

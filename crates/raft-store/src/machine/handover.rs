@@ -22,6 +22,7 @@ use crate::model::command::{
     WaitingItem,
 };
 use crate::model::ids::{Epoch, ShardId};
+use crate::model::lending::is_every_group;
 use crate::model::state::{StateKey, StateRecord};
 
 /// How far this shard has taken another shard's outbox.
@@ -139,7 +140,14 @@ impl Machine {
             }
         }
         for (filter, target) in targets.shared {
-            self.forward_shared(publisher, &body, Arc::new(filter), target, effects);
+            if self.is_lender() && is_every_group(&filter) {
+                // Both fan-outs are in the publisher's lane, so this one ends last.
+                deferred = self
+                    .deliver_job_or_drop(publisher, &body, effects)
+                    .or(deferred);
+            } else {
+                self.forward_shared(publisher, &body, Arc::new(filter), target, effects);
+            }
         }
         self.finish_body(&body);
         deferred
@@ -302,6 +310,11 @@ impl Machine {
             return false;
         }
         let body = self.begin_body(message, expires_at, version, Referrers::Any);
+        if is_every_group(&share) {
+            self.deliver_job_or_drop(&item.publisher, &body, effects);
+            self.finish_body(&body);
+            return true;
+        }
         let copy = SharedCopy {
             share: &share,
             body: body.reference,

@@ -9,12 +9,16 @@
 //! |---|---|
 //! | `queues` | the queue of each group: declaring, filling and purging it |
 //! | `borrowers` | the borrowers of hosted sessions |
+//! | `matching` | the way of one message to all groups that match it |
+//! | `grace` | the return of loans from sessions whose connections have ended |
 //! | `reports` | reports from connections and from other shards |
 //! | `start` | the change from the earlier scheme, and recovery |
 //! | `room` | the room that a group keeps after that change |
 //! | `rows`, `views` | the stored form; what nodes read |
 
 mod borrowers;
+mod grace;
+mod matching;
 mod queues;
 mod reports;
 mod room;
@@ -25,15 +29,18 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet};
 
 use codec::{ClientId, Message, Timestamp, TopicName};
+use router::SubscriptionIndex;
 use session::group::{
     Group, Input, Lender, Loan, Loss, MemberId, Output, Phase, Queues, Report, Row,
 };
 use session::{Body, DropCause};
 
 use self::borrowers::Hosted;
+pub use self::grace::Debtor;
 pub(super) use self::queues::Bounded;
 use self::queues::{Backlogs, GroupQueue};
 use self::reports::Connections;
+pub(super) use self::rows::LenderRows;
 pub use self::views::{DeadJob, LentGroup, LentMember};
 use super::{Machine, group_queue_id};
 use crate::model::command::{Effect, Refusal, Response, Targets};
@@ -51,6 +58,8 @@ pub(super) struct Lending {
     status: Option<LendingStatus>,
     lender: Lender,
     queues: BTreeMap<Group, GroupQueue>,
+    /// The queues by the filters of their groups, without `$share/NAME/`. Derived from `queues`.
+    index: SubscriptionIndex<ClientId>,
     /// The declared groups, with their dead-letter topics.
     declared: BTreeMap<Group, Option<TopicName>>,
     connections: Connections,
@@ -93,6 +102,7 @@ impl Machine {
             | GroupCommand::Bury { .. } => self.is_lender(),
             GroupCommand::Enroll(_)
             | GroupCommand::ReportsTaken(_)
+            | GroupCommand::WithdrawDeclines(_)
             | GroupCommand::Borrow(_)
             | GroupCommand::Return { .. } => self.is_lending(),
             // A connection knows only whether shard 0 has started.
@@ -118,9 +128,8 @@ impl Machine {
                 reports,
             } => return self.take_reports(source, first, reports, effects),
             GroupCommand::ReportsTaken(upto) => self.forget_reports(upto),
-            GroupCommand::Borrow(loans) => loans
-                .into_iter()
-                .for_each(|it| self.borrow_sent(it, effects)),
+            GroupCommand::Borrow(loans) => self.borrow_sent(loans, effects),
+            GroupCommand::WithdrawDeclines(client_id) => self.withdraw_declines(&client_id),
             GroupCommand::SetStalled {
                 client_id,
                 epoch,
@@ -181,6 +190,10 @@ impl Machine {
         self.lending.lender.next_deadline()
     }
 
+    pub(super) fn start_job_rules(&mut self, effects: &mut Vec<Effect>) {
+        self.call_lender(effects, Lender::start_current_rules);
+    }
+
     fn tell_lender(&mut self, input: Input, effects: &mut Vec<Effect>) {
         self.call_lender(effects, |lender, now, queues, out| {
             lender.apply(now, input, queues, out)
@@ -198,6 +211,7 @@ impl Machine {
             queues: &self.lending.queues,
             sessions: &mut self.sessions,
             segments: &mut self.segments,
+            bodies: &mut self.bodies,
             changes: &mut self.changes,
             changed_seats: has_seat_rows.then_some(&mut self.lending.changed),
         };

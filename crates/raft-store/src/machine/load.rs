@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::{ClientId, PacketId};
-use session::group::{RowError, Rows};
+use session::group::RowError;
 use session::{
     BodyRef, DeliveryParts, DeliveryRecord, Input, PartsError, Session, SessionMeta, SessionParts,
 };
 
 use super::bodies::{Bodies, CachedBody};
 use super::handover::TakenFrom;
+use super::lending::LenderRows;
 use super::members::LaterReplica;
 use super::outbox::Item;
 use super::retained_read::RetainedRead;
@@ -64,7 +65,7 @@ struct Handshakes {
 struct Loading {
     tables: Arc<dyn Tables>,
     handshakes: BTreeMap<ClientId, Handshakes>,
-    lender: Rows,
+    lender: LenderRows,
 }
 
 impl Loading {
@@ -109,7 +110,7 @@ impl Machine {
         let mut loading = Loading {
             tables: Arc::clone(tables),
             handshakes: BTreeMap::new(),
-            lender: Rows::default(),
+            lender: LenderRows::default(),
         };
         for range in KeyRange::LOADED {
             try_scan(&**tables, range, |key, value| {

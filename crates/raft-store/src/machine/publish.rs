@@ -8,6 +8,7 @@ use session::{Body, BodyRef, Delivery, DropCause, Input, Output, effective_qos};
 
 use super::Machine;
 use super::bodies::{NewBody, Referrers};
+use super::steps::JOB_COST;
 use crate::model::command::{Acknowledgement, CloseReason, Effect, Publish, Refusal, Response};
 use crate::model::ids::{Epoch, Holder};
 use crate::model::state::StateKey;
@@ -21,6 +22,18 @@ pub(super) struct Reached {
     pub(super) deferred: Option<u64>,
 }
 
+impl Reached {
+    pub(super) fn response(&self) -> Response {
+        match self.deferred {
+            Some(number) => Response::Deferred { number },
+            None => Response::Published {
+                matched: self.matched,
+                rejected: self.rejected,
+            },
+        }
+    }
+}
+
 /// When a message is delivered to its matching sessions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Spread {
@@ -30,6 +43,9 @@ enum Spread {
 
 /// What delivery needs to know about a message, whether or not its content is in memory.
 pub(super) struct Original<'a> {
+    pub(super) publisher: &'a ClientId,
+    /// Whether it goes to the matching groups instead of the matching sessions.
+    pub(super) is_job: bool,
     pub(super) body: BodyRef,
     pub(super) topic: &'a TopicName,
     /// The QoS it was published with.
@@ -40,8 +56,10 @@ pub(super) struct Original<'a> {
 }
 
 impl NewBody {
-    fn original(&self) -> Original<'_> {
+    fn original<'a>(&'a self, publisher: &'a ClientId) -> Original<'a> {
         Original {
+            publisher,
+            is_job: false,
             body: self.reference,
             topic: &self.stored.message.topic,
             qos: self.stored.message.qos,
@@ -78,13 +96,7 @@ impl Machine {
         let expires_at = self.expiry_of(message);
         let reached =
             self.deliver_message(client_id, message, expires_at, *retained_version, effects);
-        if let Some(number) = reached.deferred {
-            return Response::Deferred { number };
-        }
-        Response::Published {
-            matched: reached.matched,
-            rejected: reached.rejected,
-        }
+        reached.response()
     }
 
     /// Delivers a copy to each session of this shard that receives the message on the durable
@@ -105,7 +117,7 @@ impl Machine {
             (Spread::Now | Spread::InSteps, _) => Referrers::Any,
         };
         let body = self.begin_body(message, expires_at, retained_version, referrers);
-        let reached = self.deliver_to_matches(publisher, &body.original(), spread, effects);
+        let reached = self.deliver_to_matches(&body.original(publisher), spread, effects);
         self.finish_body(&body);
         reached
     }
@@ -122,7 +134,35 @@ impl Machine {
         let Some(spread) = self.find_matches(publisher, message, version) else {
             return Reached::default();
         };
-        self.deliver_to_matches(publisher, &body.original(), spread, effects)
+        self.deliver_to_matches(&body.original(publisher), spread, effects)
+    }
+
+    /// Queues a job for each group that matches it.
+    pub(super) fn deliver_job(
+        &mut self,
+        publisher: &ClientId,
+        body: &NewBody,
+        effects: &mut Vec<Effect>,
+    ) -> Reached {
+        let job = Original {
+            is_job: true,
+            retained_version: None,
+            ..body.original(publisher)
+        };
+        let max = usize::try_from(self.budget.allowance().div_ceil(JOB_COST)).unwrap_or(usize::MAX);
+        let mut matches = std::mem::take(&mut self.matches);
+        let is_wide = self
+            .recipients(true)
+            .route(job.topic, None, max, |_| false, &mut matches);
+        let count = u64::try_from(matches.len()).unwrap_or(u64::MAX);
+        self.budget.spend(count.saturating_mul(JOB_COST));
+        self.matches = matches;
+        let waits = is_wide || self.fan_outs.precedes(publisher, None);
+        self.deliver_to_matches(
+            &job,
+            if waits { Spread::InSteps } else { Spread::Now },
+            effects,
+        )
     }
 
     /// Fills `self.matches` with the sessions that receive a message on the durable plane, as far as
@@ -155,7 +195,6 @@ impl Machine {
     /// Delivers a message to `self.matches`, or leaves it to steps.
     fn deliver_to_matches(
         &mut self,
-        publisher: &ClientId,
         message: &Original<'_>,
         spread: Spread,
         effects: &mut Vec<Effect>,
@@ -163,7 +202,7 @@ impl Machine {
         let mut matches = std::mem::take(&mut self.matches);
         let mut reached = Reached::default();
         if spread == Spread::InSteps {
-            reached.deferred = self.defer(publisher, message);
+            reached.deferred = self.defer(message);
         } else {
             for matched in &matches {
                 self.deliver_to(matched, message, &mut reached, effects);
@@ -182,6 +221,9 @@ impl Machine {
         reached: &mut Reached,
         effects: &mut Vec<Effect>,
     ) {
+        if message.is_job {
+            return self.deliver_to_group(&matched.subscriber, message, reached, effects);
+        }
         let qos = effective_qos(message.qos, matched.qos);
         if qos == Qos::AtMostOnce {
             return;

@@ -74,7 +74,12 @@ impl Machine {
     ) -> Option<ClientId> {
         let mut last = None;
         for (client_id, record) in self.records_after(after).take(max) {
-            visit(client_id, record.queue_bytes());
+            visit(
+                client_id,
+                record
+                    .queue_bytes()
+                    .saturating_add(self.waiting_bytes(client_id)),
+            );
             last = Some(client_id);
         }
         last.cloned()

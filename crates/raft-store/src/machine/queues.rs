@@ -52,6 +52,7 @@ fn new_queue(paging: &mut Paging, first: u64) -> Box<PagedQueue> {
         is_overfull: false,
         kept_bytes: 0,
         freed: 0,
+        shift: 0,
     })
 }
 

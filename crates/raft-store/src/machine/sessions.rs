@@ -74,14 +74,13 @@ impl Machine {
             ..
         } = connect;
         let client_id = self.stored_client_id(&client_id);
+        self.return_overdue_jobs(&client_id, effects);
         let epoch = self.open_epoch(connect.presence);
         self.epoch_times.record(self.time, epoch);
         let newest_transient_former = self.newest_transient_connection(&client_id);
         let (formers, previous) = self.take_over(&client_id, effects);
         let unsaved_from = previous.as_ref().map(|previous| previous.unsaved_from);
-        let is_restored = previous
-            .as_ref()
-            .is_some_and(|previous| previous.is_restored);
+        let is_restored = previous.as_ref().is_some_and(|it| it.is_restored);
         let resumed = self.keep_or_discard(&client_id, previous, clean_start, effects);
         if let Some(will) = connect.will {
             let identity = (connect.will_author.as_deref(), connect.owner.as_ref());
@@ -93,8 +92,7 @@ impl Machine {
             Some(Hosted { session, queue }) => (Some(session), queue),
             None => (hosted.then(Box::default), None),
         };
-        // Collect the in-flight messages before refilling the window: new ones are sent without
-        // DUP.
+        // Collect the in-flight messages before refilling the window: new ones are sent without DUP.
         self.resume_retained_reads(&client_id);
         let resumed = self.resumed(&client_id, holder, session.as_deref());
         if let Some(session) = &session {
@@ -119,7 +117,7 @@ impl Machine {
             is_changed: false,
         };
         self.sessions.insert(client_id.clone(), record);
-        self.set_borrower_status(&client_id, Status::Connected);
+        self.on_borrower_connected(&client_id);
         effects.push(resumed);
         let input = Input::Connect {
             receive_maximum: connect.receive_maximum,

@@ -10,11 +10,12 @@ use session::group::Job;
 use session::{BodyRef, DropCause};
 
 use super::Machine;
-use super::bodies::Referrers;
+use super::bodies::{NewBody, Referrers};
 use super::groups::key_of;
 use super::lending::Bounded;
 use crate::model::command::{Effect, OutboxTarget, PublishShared, Refusal, Response};
 use crate::model::ids::ShardId;
+use crate::model::lending::is_every_group;
 
 /// The members of all shared subscriptions in this shard. Derived from the sessions.
 #[derive(Debug, Default)]
@@ -147,6 +148,11 @@ impl Machine {
             left_ms => self.expiry_in(left_ms),
         };
         let body = self.begin_body(message, expires_at, None, Referrers::Any);
+        if self.is_lender() && is_every_group(&filter) {
+            let reached = self.deliver_job(client_id, &body, effects);
+            self.finish_body(&body);
+            return reached.response();
+        }
         let copy = SharedCopy {
             affinity: self.strategies.affinity(&filter, client_id, &message.topic),
             share: &Arc::new(filter),
@@ -179,6 +185,23 @@ impl Machine {
                 rejected: true,
             },
         }
+    }
+
+    /// Queues a job whose publisher cannot be notified for each matching group, or counts it as dropped.
+    /// Returns the number of its fan-out if steps must deliver it.
+    pub(super) fn deliver_job_or_drop(
+        &mut self,
+        publisher: &ClientId,
+        body: &NewBody,
+        effects: &mut Vec<Effect>,
+    ) -> Option<u64> {
+        let reached = self.deliver_job(publisher, body, effects);
+        if reached.matched == 0 && reached.deferred.is_none() {
+            effects.push(Effect::Dropped {
+                cause: DropCause::NoMember,
+            });
+        }
+        reached.deferred
     }
 
     /// Delivers a message to one member in this shard, and returns false if there is none. If all

@@ -11,6 +11,8 @@ use crate::model::state::{StateKey, StateRecord};
 const ALLOWANCE_MIN: u64 = 16;
 /// Units of work for reading and writing the rows of a session. A delivery is one unit.
 pub(super) const SESSION_COST: u64 = 3;
+/// Units of work for queuing a job in one group.
+pub(super) const JOB_COST: u64 = 2;
 
 /// The units of work that the current batch may still use.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,7 @@ use codec::Message;
 
 use super::Machine;
 use crate::model::batch::batches_in_flight_max;
-use crate::model::command::Response;
+use crate::model::command::{Effect, Response};
 use crate::model::feature::Feature;
 use crate::model::state::{StateKey, StateRecord};
 
@@ -49,10 +49,13 @@ impl Machine {
         self.cluster_version.max(FIRST)
     }
 
-    pub(super) fn raise_version(&mut self, version: u32) -> Response {
+    pub(super) fn raise_version(&mut self, version: u32, effects: &mut Vec<Effect>) -> Response {
         if version > self.cluster_version() {
             if Feature::SeatRows.is_in(version) && !self.has(Feature::SeatRows) {
                 self.start_seat_rows();
+            }
+            if Feature::JobRules.is_in(version) && !self.has(Feature::JobRules) {
+                self.start_job_rules(effects);
             }
             self.cluster_version = version;
             self.changes.insert(StateKey::ClusterVersion);

@@ -52,6 +52,7 @@ impl Machine {
             .into_iter()
             .flatten()
             .take_while(move |position| *position < before)
+            .filter(|position| !self.is_spared_loan(client_id, *position))
     }
 
     /// Returns whether `PurgeQueue` has anything left to remove below a position.

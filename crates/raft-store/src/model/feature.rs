@@ -49,6 +49,9 @@ pub enum Feature {
     KeptRoom,
     /// A backup wraps the rows that the CLI of release `031b394` cannot decode.
     WrappedRows,
+    /// A suspect job is lent beside others, a decline stands until it is withdrawn, loans pass a member's own
+    /// queue, and one command reaches every matching group.
+    JobRules,
 }
 
 impl Feature {
@@ -73,7 +76,8 @@ impl Feature {
             | Self::SinkConfirmations
             | Self::SeatRows
             | Self::KeptRoom
-            | Self::WrappedRows => 9,
+            | Self::WrappedRows
+            | Self::JobRules => 9,
         }
     }
 

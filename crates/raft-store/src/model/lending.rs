@@ -3,11 +3,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-use codec::{ClientId, Message, Qos, TopicName};
+use codec::{ClientId, Message, Qos, TopicFilter, TopicName};
 use session::group::{BorrowerState, Entry, Group, GroupRow, Member, MemberId, Report, Seat};
+use session::internal::{History, Turns};
 
 use crate::model::command::Targets;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
+
+/// The user property that names the group in which a job has died, and so marks a dead letter.
+pub const DEAD_LETTER_GROUP: &str = "holdfast-group";
+
+/// Returns the filter that, in place of one group, stands for every group that matches a message. Shard 0
+/// then finds the groups, so that the message is logged once. Requires cluster version 9.
+#[must_use]
+pub fn every_group() -> Option<Group> {
+    TopicFilter::try_from("#").ok().map(Group::new)
+}
+
+/// Returns whether a filter is [`every_group`].
+#[must_use]
+pub fn is_every_group(filter: &TopicFilter) -> bool {
+    filter.as_str() == "#"
+}
 
 /// A command for the queues. All but `Start` require that the shard has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +64,10 @@ pub enum GroupCommand {
         /// Whether it has long acknowledged nothing.
         is_stalled: bool,
     },
-    /// An offline member gives up its unacknowledged QoS 1 messages of a group.
+    /// From cluster version 9: the rights of a hosted member have changed, so its declines are void.
+    WithdrawDeclines(ClientId),
+    /// An offline member gives up its unacknowledged QoS 1 messages of a group. From cluster version 9, a
+    /// connected one does so when it next connects, unless it has acknowledged the oldest by then.
     Return {
         /// The member.
         client_id: ClientId,
@@ -104,10 +124,26 @@ pub struct SentLoan {
     pub group: Group,
     /// The QoS at which it is sent.
     pub qos: Qos,
-    /// The message as it was published.
-    pub message: Message,
-    /// Remaining lifetime in milliseconds.
-    pub expires_in_ms: Option<u64>,
+    /// The message.
+    pub body: LoanBody,
+}
+
+/// The message of a loan in transit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoanBody {
+    /// The message as it was published, and its remaining lifetime in milliseconds.
+    Carried(Box<Message>, Option<u64>),
+    /// From cluster version 9: the index of an earlier loan of the command that carries the message.
+    SameAs(u32),
+}
+
+/// What the borrower of a hosted session has in addition from cluster version 9.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostedState {
+    /// The loans that may pass the session's queue.
+    pub turns: Turns,
+    /// The position of a loan whose grace has ended while the session was connected.
+    pub overdue: Option<u64>,
 }
 
 /// The state of a shard that has started, apart from its groups and members.
@@ -149,12 +185,12 @@ pub enum LendingRecord {
     Status(LendingStatus),
     /// A group, and its dead-letter topic.
     Group(GroupRow, Option<TopicName>),
-    /// A member, and its connection unless it is hosted.
-    Member(Member, Option<Holder>),
+    /// A member, its connection unless it is hosted, and its history.
+    Member(Member, Option<Holder>, History),
     /// A job.
     Job(Entry),
     /// A borrower, and its ID as a member.
-    Borrower(MemberId, BorrowerState),
+    Borrower(MemberId, BorrowerState, HostedState),
     /// A report, and its member.
     Report(MemberId, Report),
     /// A seat.

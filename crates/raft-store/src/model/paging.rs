@@ -125,6 +125,9 @@ pub struct PagedQueue {
     pub kept_bytes: u64,
     /// Number of deliveries whose body is [`COUNTED_AS_FREED`].
     pub freed: u64,
+    /// Number of loans that have passed the queue. Each has raised all positions by one, while the deliveries
+    /// have stayed in their segments.
+    pub shift: u64,
 }
 
 /// Identifies a segment of a paged queue.
@@ -132,7 +135,7 @@ pub struct PagedQueue {
 pub struct SegmentId {
     /// [`PagedQueue::id`].
     pub queue: u64,
-    /// A position in the segment, divided by [`PagedQueue::segment_messages`].
+    /// A position in the segment, less [`PagedQueue::shift`], divided by [`PagedQueue::segment_messages`].
     pub index: u64,
 }
 
@@ -149,12 +152,18 @@ impl PagedQueue {
         self.freed.min(EXEMPT_MAX)
     }
 
+    /// Gives up the first position to a loan.
+    pub fn make_way(&mut self) {
+        self.first = self.first.saturating_add(1);
+        self.shift = self.shift.saturating_add(1);
+    }
+
     /// Returns the segment for a position.
     #[must_use]
     pub fn segment_of(&self, position: u64) -> SegmentId {
         SegmentId {
             queue: self.id,
-            index: position / u64::from(self.segment_messages.get()),
+            index: position.saturating_sub(self.shift) / u64::from(self.segment_messages.get()),
         }
     }
 
@@ -162,7 +171,10 @@ impl PagedQueue {
     #[must_use]
     pub fn positions_in(&self, segment: SegmentId) -> Range<u64> {
         let length = u64::from(self.segment_messages.get());
-        let start = segment.index.saturating_mul(length);
+        let start = segment
+            .index
+            .saturating_mul(length)
+            .saturating_add(self.shift);
         start.max(self.first)..start.saturating_add(length).min(self.end())
     }
 
@@ -203,6 +215,8 @@ pub struct FanOut {
     pub retained_version: Option<u64>,
     /// Whether a full queue has rejected it.
     pub rejected: bool,
+    /// Whether it goes to the matching groups instead of the matching sessions.
+    pub is_job: bool,
 }
 
 /// The progress of a publisher's oldest fan-outs.
@@ -231,6 +245,7 @@ mod tests {
                 is_overfull: false,
                 kept_bytes: 0,
                 freed,
+                shift: 0,
             };
             queue.exempt_len()
         };

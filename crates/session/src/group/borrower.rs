@@ -29,6 +29,7 @@ pub struct Borrower {
     state: BorrowerState,
     outcomes: Vec<(u64, Outcome)>,
     is_changed: bool,
+    withdraws_declines: bool,
     grants: BTreeMap<Group, Option<Grant>>,
 }
 
@@ -38,6 +39,7 @@ impl From<BorrowerState> for Borrower {
             state,
             outcomes: Vec::new(),
             is_changed: false,
+            withdraws_declines: false,
             grants: BTreeMap::new(),
         }
     }
@@ -137,6 +139,12 @@ impl Borrower {
         self.refuse_unseen();
     }
 
+    /// Asks for the jobs that the member has declined, because its rights or its connection have changed.
+    #[doc(hidden)]
+    pub fn withdraw_declines(&mut self) {
+        (self.withdraws_declines, self.is_changed) = (true, true);
+    }
+
     fn refuse_unseen(&mut self) {
         self.state.generation = self.state.generation.saturating_add(1);
         self.is_changed = true;
@@ -160,7 +168,7 @@ impl Borrower {
             seen: state.seen,
             limit,
             status: state.status,
-            grants: (!self.grants.is_empty())
+            grants: (mem::take(&mut self.withdraws_declines) || !self.grants.is_empty())
                 .then(|| (client_id.clone(), mem::take(&mut self.grants))),
             outcomes: mem::take(&mut self.outcomes),
         })

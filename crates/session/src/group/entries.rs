@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codec::Timestamp;
 
+use super::classes::Classes;
 use super::lender::{Extent, Lender, Loss, Output, Step};
 use super::members::Roster;
-use super::owners::Owners;
+use super::owners::{LOOKAHEAD, Owners};
 use super::protocol::{Group, Job, MemberId};
 use super::rows::{Death, Entry, Phase, Row};
+
+/// The weight of the suspect and declined entries beyond which no later job passes them. They are in memory.
+const RESTRICTED_WEIGHT_MAX: usize = 65_536;
 
 /// The entries of one group by position. All other fields are derived from them and the roster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,6 +21,7 @@ pub(super) struct Entries {
     /// The ready entries without a key.
     open: BTreeSet<u64>,
     keyed: Owners,
+    pub(super) classes: Classes,
     resting: BTreeSet<u64>,
     dead: BTreeSet<u64>,
     /// The number of loans by member, and by key and member.
@@ -98,8 +103,52 @@ impl Entries {
         self.open.is_empty().then(|| self.keyed.takers())
     }
 
+    /// Returns whether more jobs may leave the queue, because most ready ones are suspect or declined.
+    pub(super) fn may_pass_restricted(&self) -> bool {
+        self.classes.search_len() + self.keyed.len() < LOOKAHEAD
+            && self.classes.restricted_weight() < RESTRICTED_WEIGHT_MAX
+    }
+
+    /// Returns the members that have loans, each with their number.
+    pub(super) fn loans(&self) -> impl Iterator<Item = (MemberId, usize)> {
+        self.loans.iter().map(|(id, count)| (*id, *count))
+    }
+
     /// Returns the oldest ready entry that a member may take. Adds those that it passes to `examined`.
     pub(super) fn first_for(
+        &self,
+        member: MemberId,
+        admits_suspect: bool,
+        roster: &Roster,
+        examined: &mut u64,
+    ) -> Option<u64> {
+        let open = self.classes.first_for(member, admits_suspect, examined);
+        // The later jobs of a key wait with its suspect one, so that they keep their order.
+        let mut waiting_keys = BTreeSet::new();
+        for position in self.keyed.of(member) {
+            *examined = examined.saturating_add(1);
+            let entry = self.get(position)?;
+            if entry.is_suspect() && !admits_suspect {
+                waiting_keys.insert(entry.job.key);
+            } else if !waiting_keys.contains(&entry.job.key)
+                && self.is_free_for(member, entry, roster)
+            {
+                return Some(open.map_or(position, |open| open.min(position)));
+            }
+        }
+        open
+    }
+
+    /// Returns whether a member has not declined an entry, and no other member keeps its key.
+    fn is_free_for(&self, member: MemberId, entry: &Entry, roster: &Roster) -> bool {
+        let holders = entry.job.key.and_then(|key| self.lent_keys.get(&key));
+        let mut holders = holders.into_iter().flat_map(BTreeMap::keys);
+        !entry.decliners.contains(&member)
+            && !holders.any(|it| *it != member && roster.keeps_keys(*it))
+    }
+
+    /// Like [`Self::first_for`]. The entries that it examines are part of the rules of cluster version 8.
+    pub(super) fn first_for_version_8(
         &self,
         member: MemberId,
         roster: &Roster,
@@ -107,16 +156,8 @@ impl Entries {
     ) -> Option<u64> {
         let mut is_eligible = |position: &u64| {
             *examined = examined.saturating_add(1);
-            self.get(*position).is_some_and(|entry| {
-                let mut holders = entry
-                    .job
-                    .key
-                    .iter()
-                    .filter_map(|key| self.lent_keys.get(key))
-                    .flat_map(BTreeMap::keys);
-                !entry.decliners.contains(&member)
-                    && !holders.any(|it| *it != member && roster.keeps_keys(*it))
-            })
+            self.get(*position)
+                .is_some_and(|entry| self.is_free_for(member, entry, roster))
         };
         let firsts = [
             self.keyed.of(member).find(&mut is_eligible),
@@ -135,6 +176,7 @@ impl Entries {
 
     fn insert(&mut self, position: u64, entry: Entry, roster: &Roster) {
         self.account(&entry, true);
+        self.classes.insert(position, &entry);
         match entry.phase {
             Phase::Ready if entry.job.key.is_some() => self.keyed.insert(position, &entry, roster),
             Phase::Ready => self.open.extend([position]),
@@ -148,6 +190,7 @@ impl Entries {
     fn remove(&mut self, position: u64, roster: &Roster) -> Option<Entry> {
         let entry = self.all.remove(&position)?;
         self.account(&entry, false);
+        self.classes.remove(position, &entry);
         self.keyed.remove(position, &self.all, roster);
         for positions in [&mut self.open, &mut self.resting, &mut self.dead] {
             positions.remove(&position);

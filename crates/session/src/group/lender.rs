@@ -21,6 +21,11 @@ pub trait Queues {
     /// Names the seat that has changed in a member's row, for an owner that stores each seat separately.
     /// The member is reported as changed too.
     fn seat_changed(&mut self, _member: MemberId, _group: &Group) {}
+
+    /// Returns whether a job is the dead letter of another job.
+    fn is_dead_letter(&mut self, _job: &Job) -> bool {
+        false
+    }
 }
 
 /// An event that changes a lender.
@@ -113,6 +118,8 @@ pub(super) struct Step<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lender {
     keeps_all: bool,
+    /// Whether the rules of cluster version 8 have ended.
+    pub(super) has_current_rules: bool,
     pub(super) groups: BTreeMap<Group, GroupState>,
     pub(super) accounts: BTreeMap<MemberId, Account>,
     /// The groups that may have a job to lend, by [`GroupRow::due`].
@@ -121,6 +128,10 @@ pub struct Lender {
     pub(super) unparking: BTreeSet<MemberId>,
     /// The waiting entries that expire or are reviewed.
     pub(super) timers: BTreeSet<(Timestamp, Group, u64)>,
+    /// When the suspect jobs of a member stop counting.
+    pub(super) suspect_timers: BTreeSet<(Timestamp, MemberId)>,
+    /// The members whose declines are being removed.
+    pub(super) withdrawing: BTreeSet<MemberId>,
 }
 
 impl Lender {

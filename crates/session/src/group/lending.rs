@@ -1,42 +1,24 @@
 //! Chooses the member for each job, and decides what follows the end of a loan.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use codec::{Qos, Timestamp};
 
+use super::history::History;
 use super::lender::{Lender, Loss, Output, Queues, Step};
 use super::owners::LOOKAHEAD;
 use super::protocol::{Group, MemberId, Outcome};
-use super::rows::{Death, Entry, Focus, Phase, Row, Seat};
+use super::rows::{Entry, Focus, Phase, Row, Seat};
 
-/// A job that has failed this often is suspect, and is lent alone.
-const FAILURES_SUSPECT: u32 = 3;
-/// The rest after a suspect job has failed, which doubles with each failure.
-const REST_MIN: Duration = Duration::from_millis(250);
-const REST_MAX: Duration = Duration::from_secs(300);
-/// In a group with a dead-letter topic, the failures end by themselves.
-const REST_MAX_BEFORE_DEATH: Duration = Duration::from_millis(500);
-/// How long a decline stands, so that a change of the ACL rules needs no input.
-const DECLINE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A unit of work is one change, or this many entries and members that are only examined.
 const EXAMINED_PER_UNIT: u64 = 16;
 /// Comparing this many claims to a key costs as much as examining one entry.
 const CLAIMS_PER_EXAMINED: usize = 8;
 
+/// The most units of work for making room in one group before its limits are applied.
+const UNITS_FOR_ROOM_MAX: u64 = 16;
+
 impl Entry {
-    /// Returns whether the job is suspected of crashing the members that receive it.
-    #[must_use]
-    pub fn is_suspect(&self) -> bool {
-        self.failures >= FAILURES_SUSPECT
-    }
-
-    /// Returns whether it has failed even when it was lent alone.
-    #[must_use]
-    pub fn has_failed_alone(&self) -> bool {
-        self.failures > FAILURES_SUSPECT
-    }
-
     fn is_expired(&self, now: Timestamp) -> bool {
         self.job.body.expires_at.is_some_and(|at| at <= now)
     }
@@ -59,17 +41,46 @@ impl Lender {
                 self.timers.first().filter(|(at, ..)| *at <= now).cloned()
             {
                 self.review(&group, position, step);
+            } else if let Some(&(_, id)) = self.suspect_timers.first().filter(|(at, _)| *at <= now)
+            {
+                self.stop_counting_suspects(id, step);
+            } else if let Some(&id) = self.withdrawing.first() {
+                self.remove_void_decline(id, &mut examined, step);
             } else if let Some(group) = self.due.values().next().cloned() {
-                self.set_due(&group, false, step);
-                if self.serve(&group, &mut examined, step) {
-                    self.wake(&group, step);
-                }
+                examined = self.take_turn(&group, step);
             } else if !has_unparked {
                 break;
             }
             spent = spent.saturating_add(1 + examined / EXAMINED_PER_UNIT);
         }
         spent
+    }
+
+    /// Lends a few jobs of one group ahead of its turn, so that jobs for which a window is free do not count
+    /// toward the limits of its queue. Returns the units spent.
+    #[doc(hidden)]
+    pub fn lend_from(
+        &mut self,
+        group: &Group,
+        now: Timestamp,
+        queues: &mut dyn Queues,
+        out: &mut Vec<Output>,
+    ) -> u64 {
+        let (step, mut spent) = (&mut Step { now, queues, out }, 0_u64);
+        while spent < UNITS_FOR_ROOM_MAX && self.group(group).is_some_and(|it| it.due.is_some()) {
+            spent = spent.saturating_add(1 + self.take_turn(group, step) / EXAMINED_PER_UNIT);
+        }
+        spent
+    }
+
+    /// Serves a group that is due once. Returns the number of entries and members that were examined.
+    fn take_turn(&mut self, group: &Group, step: &mut Step<'_>) -> u64 {
+        let mut examined = 0;
+        self.set_due(group, false, step);
+        if self.serve(group, &mut examined, step) {
+            self.wake(group, step);
+        }
+        examined
     }
 
     /// Makes a group due if it has a job, and a member that may have a free window.
@@ -105,13 +116,14 @@ impl Lender {
 
     /// Lends one job of a group, parks a member, or takes a job from the queue. Returns whether it did any.
     fn serve(&mut self, group: &Group, examined: &mut u64, step: &mut Step<'_>) -> bool {
-        let Some((first, ready)) = self
-            .groups
-            .get(group)
-            .and_then(|it| Some((it.roster.candidates().next()?, it.entries.ready_len())))
-        else {
+        let Some(state) = self.groups.get(group) else {
             return false;
         };
+        let Some(first) = state.roster.candidates().next() else {
+            return false;
+        };
+        let has_room = state.entries.ready_len() < LOOKAHEAD
+            || (self.has_current_rules && state.entries.may_pass_restricted());
         if !self.is_hungry(first) {
             self.set_parked(first, group, true, step);
             return true;
@@ -119,7 +131,6 @@ impl Lender {
         if self.lend_one(group, examined, step) {
             return true;
         }
-        let has_room = ready < LOOKAHEAD;
         let Some((position, job)) = has_room.then(|| step.queues.pop(group)).flatten() else {
             return false;
         };
@@ -149,7 +160,16 @@ impl Lender {
             if !self.is_hungry(member) {
                 return Some((member, None));
             }
-            let position = state.entries.first_for(member, &state.roster, examined)?;
+            let position = if self.has_current_rules {
+                let admits_suspect = self.history(member).is_some_and(History::admits_suspect);
+                state
+                    .entries
+                    .first_for(member, admits_suspect, &state.roster, examined)?
+            } else {
+                state
+                    .entries
+                    .first_for_version_8(member, &state.roster, examined)?
+            };
             Some((member, Some(position)))
         };
         let found = match state.entries.sole_takers() {
@@ -174,7 +194,7 @@ impl Lender {
         found.is_some()
     }
 
-    /// Lends a job to a member that may take it, unless it has expired or the member must drain first.
+    /// Lends a job to a member that may take it, unless it has expired or must be lent alone.
     pub(super) fn offer(
         &mut self,
         group: &Group,
@@ -189,7 +209,9 @@ impl Lender {
         if entry.is_expired(step.now) {
             return self.finish(group, position, Some(Loss::Expired), step);
         }
-        if entry.is_suspect() && !account.loans.is_empty() {
+        let is_suspect = entry.is_suspect();
+        let is_lent_alone = is_suspect && !self.has_current_rules;
+        if is_lent_alone && !account.loans.is_empty() {
             return self.change_member(id, step, |it| {
                 it.focus = Focus::Draining(Group::clone(group))
             });
@@ -203,7 +225,7 @@ impl Lender {
             account.member.last.saturating_add(1),
             entry.job.qos.min(granted),
         );
-        let focus = if entry.is_suspect() {
+        let focus = if is_lent_alone {
             Focus::Alone
         } else {
             Focus::Free
@@ -215,6 +237,9 @@ impl Lender {
         step.out
             .push(Output::Changed(Row::Group(Group::clone(group))));
         self.change_member(id, step, |it| (it.last, it.focus) = (number, focus));
+        if self.has_current_rules {
+            self.record_loan(id, number, is_suspect, step);
+        }
         self.change_seat(id, group, step, |seat| {
             Some(Seat {
                 turn,
@@ -254,71 +279,27 @@ impl Lender {
         let may_repeat = self
             .loan(&group, position)
             .is_some_and(|it| it.job.qos == Qos::AtLeastOnce);
+        let is_suspect = self.entry(&group, position).is_some_and(Entry::is_suspect);
+        let blame = self.blame(id, number, is_suspect);
+        if self.has_current_rules {
+            self.record_outcome(id, (number, outcome), is_suspect, step);
+        }
         match outcome {
             Outcome::Done => self.finish(&group, position, None, step),
             Outcome::Unsent => {
                 self.change_entry(&group, position, step, |it| it.phase = Phase::Ready)
             }
-            Outcome::Failed if may_repeat => self.fail(&group, position, step),
+            Outcome::Failed if may_repeat => self.fail(&group, position, blame, step),
             Outcome::Failed => self.finish(&group, position, Some(Loss::SessionEnded), step),
-            Outcome::Declined { keep } => self.decline(&group, position, (id, keep), step),
+            Outcome::Declined { keep } if self.has_current_rules => {
+                self.decline(&group, position, (id, keep), step)
+            }
+            Outcome::Declined { keep } => {
+                self.decline_for_a_while(&group, position, (id, keep), step)
+            }
         }
         self.wake(&group, step);
         self.end_if_unused(&group, step);
-    }
-
-    /// Only a job that has failed alone can die of it, so that no other dies for its neighbor.
-    fn fail(&mut self, group: &Group, position: u64, step: &mut Step<'_>) {
-        let (deliveries_max, now) = (
-            self.group(group).and_then(|it| it.policy.deliveries_max),
-            step.now,
-        );
-        let is_alone = self.entry(group, position).is_some_and(Entry::is_suspect);
-        self.change_entry(group, position, step, |entry| {
-            entry.failures = entry.failures.saturating_add(1);
-            entry.phase =
-                if deliveries_max.is_some_and(|max| entry.failures >= max.get()) && is_alone {
-                    Phase::Dead(Death::Failures)
-                } else if is_alone {
-                    let factor =
-                        2_u32.saturating_pow(entry.failures.saturating_sub(FAILURES_SUSPECT + 1));
-                    let max = deliveries_max.map_or(REST_MAX, |_| REST_MAX_BEFORE_DEATH);
-                    entry.review_at = Some(now.plus(REST_MIN.saturating_mul(factor).min(max)));
-                    Phase::Resting
-                } else {
-                    Phase::Ready
-                };
-        });
-    }
-
-    fn decline(
-        &mut self,
-        group: &Group,
-        position: u64,
-        (id, keep): (MemberId, Duration),
-        step: &mut Step<'_>,
-    ) {
-        let now = step.now;
-        self.change_entry(group, position, step, |entry| {
-            entry.phase = Phase::Ready;
-            entry.decliners.insert(id);
-            entry.kept_until = entry.kept_until.max(Some(now.plus(keep)));
-            entry.review_at = entry
-                .review_at
-                .filter(|at| *at > now)
-                .or_else(|| Some(now.plus(DECLINE_TIMEOUT)));
-        });
-        let found = self.groups.get(group).zip(self.entry(group, position));
-        let unwanted = found.filter(|(state, entry)| {
-            state.roster.all_decline(entry) && entry.kept_until <= Some(now)
-        });
-        match unwanted.map(|(state, _)| state.row.policy.deliveries_max) {
-            None => {}
-            Some(Some(_)) => self.change_entry(group, position, step, |it| {
-                it.phase = Phase::Dead(Death::Declined)
-            }),
-            Some(None) => self.finish(group, position, Some(Loss::Declined), step),
-        }
     }
 
     /// Handles the timer of a waiting entry.

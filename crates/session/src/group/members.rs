@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codec::ClientId;
 
+use super::history::History;
 use super::lender::{Lender, Output, Step};
 use super::protocol::{Grant, Group, MemberId, Outcome, Report, Status};
 use super::rows::{Entry, Focus, Member, Row, Seat};
@@ -12,6 +13,7 @@ use super::rows::{Entry, Focus, Member, Row, Seat};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) member: Member,
+    pub(super) history: History,
     /// The group and position of each, by number.
     pub(super) loans: BTreeMap<u64, (Group, u64)>,
     /// The parked seats, by [`Seat::served`].
@@ -26,6 +28,7 @@ impl Account {
                 .map(|(group, seat)| (seat.served, Group::clone(group)))
                 .collect(),
             member,
+            history: History::default(),
             loans: BTreeMap::new(),
         }
     }
@@ -93,6 +96,10 @@ impl Roster {
 
     pub(super) fn members(&self) -> impl Iterator<Item = MemberId> {
         self.all.iter().copied()
+    }
+
+    pub(super) fn active(&self) -> impl Iterator<Item = MemberId> {
+        self.active.keys().copied()
     }
 
     pub(super) fn candidates(&self) -> impl Iterator<Item = MemberId> {
@@ -288,6 +295,11 @@ impl Lender {
             .range(report.seen.saturating_add(1)..)
             .take_while(|_| is_new_generation);
         let unseen = Vec::from_iter(unseen.map(|(number, _)| (*number, Outcome::Unsent)));
+        let is_decline =
+            |(_, outcome): &(u64, Outcome)| matches!(outcome, Outcome::Declined { .. });
+        let withdraws = self.has_current_rules
+            && report.grants.is_some()
+            && (account.history.has_declined || report.outcomes.iter().any(is_decline));
         // Before the outcomes, so that a group that the member has left can end with its last loan.
         for (group, grant) in report.grants.into_iter().flat_map(|(_, it)| it) {
             self.set_grant(id, &group, grant, step);
@@ -299,6 +311,9 @@ impl Lender {
                 member.last = report.seen;
             }
         });
+        if withdraws {
+            self.withdraw_declines(id, step);
+        }
         for (number, outcome) in report.outcomes.into_iter().chain(unseen) {
             self.settle(id, number, outcome, step);
         }
@@ -328,6 +343,9 @@ impl Lender {
             };
             Some(seat.map_or(new, |seat| Seat { grant, ..seat }))
         });
+        if self.has_current_rules && grant.is_none_or(|it| it.is_suspended) {
+            self.review_declines(group, step);
+        }
         self.wake(group, step);
         self.end_if_unused(group, step);
     }
@@ -343,28 +361,7 @@ impl Lender {
         while let Some(&number) = self.accounts.get(&id).and_then(|it| it.loans.keys().next()) {
             self.settle(id, number, Outcome::Failed, step);
         }
-        if self.accounts.remove(&id).is_some() {
-            step.out.push(Output::Changed(Row::Member(id)));
-        }
-    }
-
-    /// Lets a member borrow again once it has no loans, first the job for which it has drained.
-    fn end_focus(&mut self, id: MemberId, step: &mut Step<'_>) {
-        let account = self.accounts.get(&id).filter(|it| it.loans.is_empty());
-        let Some(focus) = account
-            .map(|it| it.member.focus.clone())
-            .filter(|it| *it != Focus::Free)
-        else {
-            return;
-        };
-        self.change_member(id, step, |member| member.focus = Focus::Free);
-        if let Focus::Draining(group) = focus
-            && let Some(state) = self.groups.get(&group)
-            && state.roster.active.contains_key(&id)
-            && self.is_hungry(id)
-            && let Some(position) = state.entries.first_for(id, &state.roster, &mut 0)
-        {
-            self.offer(&group, position, id, step);
-        }
+        self.change_history(id, step.out, |history| *history = History::default());
+        self.accounts.remove(&id);
     }
 }

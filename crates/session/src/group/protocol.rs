@@ -150,7 +150,7 @@ pub struct Report {
     /// The member's status.
     pub status: Status,
     /// The client ID and the shared subscriptions that have changed, if any; `None` for one that has ended.
-    /// The first report has some.
+    /// The first report has some. Even without subscriptions, this withdraws the member's declines.
     pub grants: Option<(ClientId, BTreeMap<Group, Option<Grant>>)>,
     /// The loans that have ended, by number.
     pub outcomes: Vec<(u64, Outcome)>,

@@ -1,9 +1,11 @@
 //! What the owner of a lender can read.
 
+use std::collections::BTreeMap;
+
 use codec::Timestamp;
 
 use super::lender::{Extent, Lender};
-use super::protocol::{Group, Job, Loan, MemberId};
+use super::protocol::{Grant, Group, Job, Loan, MemberId};
 use super::rows::{Death, Entry, GroupRow, Member, Phase};
 
 impl Lender {
@@ -55,8 +57,45 @@ impl Lender {
     /// Returns when [`Self::lend`] has work next; at or before `now` if it has some left.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        let due = (!self.due.is_empty() || !self.unparking.is_empty()).then_some(Timestamp::ZERO);
-        due.or_else(|| self.timers.first().map(|(at, ..)| *at))
+        if !self.due.is_empty() || !self.unparking.is_empty() || !self.withdrawing.is_empty() {
+            return Some(Timestamp::ZERO);
+        }
+        let of_entry = self.timers.first().map(|(at, ..)| *at);
+        let of_member = self.suspect_timers.first().map(|(at, _)| *at);
+        of_entry.into_iter().chain(of_member).min()
+    }
+
+    /// Returns whether a group is kept, or has a subscription that a new job is owed to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn takes_jobs(&self, group: &Group) -> bool {
+        let Some(state) = self.groups.get(group) else {
+            return false;
+        };
+        let is_served = |id| self.grant(id, group).is_some_and(|it| !it.is_suspended);
+        state.row.policy.is_kept
+            || state.roster.active_len() > 0
+            || state.roster.members().any(is_served)
+    }
+
+    /// Returns the members that get loans from a group or still have some, each with the number of its loans.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn borrowers_of(&self, group: &Group) -> BTreeMap<MemberId, usize> {
+        let Some(state) = self.groups.get(group) else {
+            return BTreeMap::new();
+        };
+        let mut borrowers = BTreeMap::from_iter(state.entries.loans());
+        for id in state.roster.members() {
+            if self.grant(id, group).is_some_and(|it| !it.is_suspended) {
+                borrowers.entry(id).or_default();
+            }
+        }
+        borrowers
+    }
+
+    pub(super) fn grant(&self, id: MemberId, group: &Group) -> Option<Grant> {
+        Some(self.member(id)?.seats.get(group)?.grant)
     }
 
     /// Returns the row of a group, if it exists. Only such a group may be queued for.

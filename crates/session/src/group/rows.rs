@@ -89,7 +89,7 @@ pub struct Seat {
     pub is_parked: bool,
 }
 
-/// A job that has failed repeatedly is lent alone, so that the next failure is its own.
+/// At cluster version 8, a job that has failed repeatedly is lent alone, so that the next failure is its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Focus {
     /// The member may borrow.
@@ -109,7 +109,7 @@ pub struct Entry {
     pub phase: Phase,
     /// The number of deliveries that have ended without an acknowledgement.
     pub failures: u32,
-    /// The members that are not offered it again before `review_at`.
+    /// The members that have declined it, and are not offered it again.
     pub decliners: BTreeSet<MemberId>,
     /// Until then it is kept even if all members decline it.
     pub kept_until: Option<Timestamp>,
@@ -122,7 +122,7 @@ pub struct Entry {
 pub enum Phase {
     /// It waits for a member.
     Ready,
-    /// It has failed alone, and lets later jobs pass for a while.
+    /// It was blamed for a failure, and lets later jobs pass for a while.
     Resting,
     /// A member has it, or is about to.
     Lent {

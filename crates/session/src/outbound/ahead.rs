@@ -1,7 +1,9 @@
 //! The deliveries in flight beyond the window: assigning them ahead, and purging them.
 
+use codec::Timestamp;
+
 use super::{Outbound, Owed, Terms};
-use crate::{Delivery, Lookahead, Output, queue};
+use crate::{Delivery, DropCause, Lookahead, Output, queue};
 
 impl Outbound {
     /// Returns whether the window or the lookahead has capacity for a delivery.
@@ -20,6 +22,25 @@ impl Outbound {
             let position = self.take_position();
             self.send(position, delivery, out);
         }
+    }
+
+    /// Gives a delivery the position of the oldest queued one. The caller has checked that a packet ID is free.
+    pub(crate) fn send_first(
+        &mut self,
+        now: Timestamp,
+        delivery: Delivery,
+        out: &mut Vec<Output>,
+    ) -> Option<u64> {
+        if delivery.body.is_expired(now) {
+            out.push(Output::Dropped {
+                cause: DropCause::Expired,
+            });
+            return None;
+        }
+        let position = self.first_queued_position();
+        self.skip_positions(1);
+        self.send(position, delivery, out);
+        Some(position)
     }
 
     fn unused_lookahead(&self, terms: &Terms<'_>) -> Option<Lookahead> {

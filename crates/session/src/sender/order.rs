@@ -189,6 +189,10 @@ impl RetainedOrder {
             }));
     }
 
+    pub(super) fn marks_mut(&mut self) -> impl Iterator<Item = &mut u64> {
+        self.marks.iter_mut()
+    }
+
     pub(super) fn poll_at(&self, now: Timestamp) -> Option<Timestamp> {
         (self.marks.len() < self.held.len()).then(|| now.plus(POLL_INTERVAL))
     }

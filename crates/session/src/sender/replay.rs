@@ -154,6 +154,14 @@ impl Replay {
                 .any(|it| matches!(it.phase, Phase::Sending(_)))
     }
 
+    /// Returns the positions below which the messages of the finished reads are.
+    pub(super) fn marks_mut(&mut self) -> impl Iterator<Item = &mut u64> {
+        self.reads.iter_mut().filter_map(|it| match &mut it.phase {
+            Phase::Sending(end) => Some(end),
+            Phase::Reading | Phase::Passed(_) => None,
+        })
+    }
+
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         let stalls_at = self.stalls_at.filter(|_| !self.is_full);
         self.expires_at().into_iter().chain(stalls_at).min()

@@ -8,7 +8,7 @@ use session::group::{Death, Input, Loss, Policy, Status};
 use super::world::{Fate, KEEP, Spec, World, group};
 
 /// Returns a kept group 0 with this many members, each with this window.
-fn declared(members: usize, window: u16, deliveries_max: u32) -> World {
+pub(crate) fn declared(members: usize, window: u16, deliveries_max: u32) -> World {
     let mut world = World::new(members);
     let policy = Policy {
         is_kept: true,
@@ -23,16 +23,16 @@ fn declared(members: usize, window: u16, deliveries_max: u32) -> World {
     world
 }
 
-fn publish(world: &mut World, count: u32, spec: impl Fn(u32) -> Spec) {
+pub(crate) fn publish(world: &mut World, count: u32, spec: impl Fn(u32) -> Spec) {
     (0..count).for_each(|number| world.publish(0, spec(number)));
     world.carry_all();
 }
 
-fn plain(_: u32) -> Spec {
+pub(crate) fn plain(_: u32) -> Spec {
     Spec::default()
 }
 
-fn keyed(key: u32) -> Spec {
+pub(crate) fn keyed(key: u32) -> Spec {
     Spec {
         key: Some(key),
         ..Spec::default()
@@ -41,12 +41,6 @@ fn keyed(key: u32) -> Spec {
 
 fn counts(world: &World) -> Vec<usize> {
     world.workers.iter().map(|it| it.received.len()).collect()
-}
-
-fn restart(world: &mut World, worker: usize) {
-    world.end(worker);
-    world.subscribe(worker, 0, Qos::ExactlyOnce, false);
-    world.carry_all();
 }
 
 #[test]
@@ -88,7 +82,7 @@ fn the_jobs_of_an_ended_session_return_to_their_positions_except_at_qos_2() {
         qos: qos(number),
         ..keyed(7)
     });
-    restart(&mut world, 0);
+    world.restart(0, 0);
     world.drain();
     assert_eq!(world.workers[0].received, [1, 2, 3, 1, 3, 4, 5]);
     assert_eq!(world.fates[&2], Fate::Dropped(Loss::SessionEnded));
@@ -141,7 +135,7 @@ fn keys_stay_with_their_owners_and_only_those_of_a_member_that_leaves_move() {
         "{:?}",
         counts(&world)
     );
-    restart(&mut world, 1);
+    world.restart(1, 0);
     assert_eq!(owners(&mut world), before);
     world.end(3);
     let after = owners(&mut world);
@@ -216,7 +210,7 @@ fn crashes(world: &mut World) -> usize {
         match oldest {
             Some((_, 5)) => {
                 crashes += 1;
-                restart(world, 0);
+                world.restart(0, 0);
             }
             Some((index, _)) => world.acknowledge(0, index),
             None => {}

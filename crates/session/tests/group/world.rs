@@ -1,5 +1,8 @@
 //! The lender, model workers, the channels between them, and the checks.
 
+#[path = "rules.rs"]
+mod rules;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +13,7 @@ use session::group::{
     Borrower, Death, Grant, Group, Input, Job, Lender, Loan, Loss, MemberId, Outcome, Output,
     Phase, Queues, Report, Row, Rows, Status,
 };
+use session::internal::History;
 
 /// How long after a change of its rights a worker asks for declined jobs to be kept.
 pub(crate) const KEEP: Duration = Duration::from_secs(8);
@@ -24,6 +28,7 @@ pub(crate) struct Spec {
     pub(crate) qos: Qos,
     pub(crate) key: Option<u32>,
     pub(crate) expires_in_ms: Option<u64>,
+    pub(crate) is_dead_letter: bool,
 }
 
 impl Default for Spec {
@@ -32,6 +37,7 @@ impl Default for Spec {
             qos: Qos::AtLeastOnce,
             key: None,
             expires_in_ms: None,
+            is_dead_letter: false,
         }
     }
 }
@@ -49,6 +55,11 @@ pub(crate) enum Fate {
 struct Store(BTreeMap<Group, VecDeque<Job>>);
 
 impl Queues for Store {
+    /// The model marks a dead letter with RETAIN.
+    fn is_dead_letter(&mut self, job: &Job) -> bool {
+        job.retain
+    }
+
     fn is_empty(&self, group: &Group) -> bool {
         self.0.get(group).is_none_or(VecDeque::is_empty)
     }
@@ -89,6 +100,13 @@ pub(crate) struct World {
     store: Store,
     /// Written only as the outputs demand.
     rows: Rows,
+    histories: BTreeMap<MemberId, History>,
+    has_current_rules: bool,
+    /// Each job with each member that has declined it.
+    declines: BTreeSet<(u64, MemberId)>,
+    /// When each suspect job was last lent, and when each member was last lent one.
+    lent_at: BTreeMap<u64, Timestamp>,
+    suspect_lent_at: BTreeMap<MemberId, Timestamp>,
     last_job: u64,
     /// The client of each member, by epoch.
     clients: Vec<usize>,
@@ -100,6 +118,21 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(workers: usize) -> Self {
+        let mut world = Self::at_version_8(workers);
+        world.upgrade();
+        world
+    }
+
+    pub(crate) fn upgrade(&mut self) {
+        if !std::mem::replace(&mut self.has_current_rules, true) {
+            let mut outputs = Vec::new();
+            self.lender
+                .start_current_rules(self.now, &mut self.store, &mut outputs);
+            self.execute(outputs, Fate::Acknowledged);
+        }
+    }
+
+    pub(crate) fn at_version_8(workers: usize) -> Self {
         let worker = |_| Worker {
             session: None,
             grants: BTreeMap::new(),
@@ -121,6 +154,11 @@ impl World {
             now: Timestamp::ZERO,
             store: Store::default(),
             rows: Rows::default(),
+            histories: BTreeMap::new(),
+            has_current_rules: false,
+            declines: BTreeSet::new(),
+            lent_at: BTreeMap::new(),
+            suspect_lent_at: BTreeMap::new(),
             last_job: 0,
             clients: Vec::new(),
             acknowledged: BTreeSet::new(),
@@ -154,7 +192,7 @@ impl World {
         let job = Job {
             body,
             qos: spec.qos,
-            retain: false,
+            retain: spec.is_dead_letter,
             key: spec.key,
         };
         self.store.0.entry(group(which)).or_default().push_back(job);
@@ -195,10 +233,14 @@ impl World {
     /// Executes outputs. A job that is released without a loss has the fate `otherwise`.
     fn execute(&mut self, outputs: Vec<Output>, otherwise: Fate) {
         self.outputs += outputs.len();
+        if self.has_current_rules {
+            self.check_endings(&outputs);
+        }
         let mut outputs = outputs.into_iter().peekable();
         while let Some(output) = outputs.next() {
             match output {
                 Output::Lend(id, loan) => {
+                    self.record_loan(id, &loan);
                     let client = self.clients[usize::try_from(id.epoch).unwrap()];
                     self.workers[client].loans.push_back((id, loan));
                 }
@@ -221,10 +263,11 @@ impl World {
             }
         }
         if self.checks_rows {
-            assert_eq!(
-                Lender::restore(self.rows.clone()).as_ref(),
-                Ok(&self.lender)
-            );
+            let mut restored = Lender::restore(self.rows.clone()).unwrap();
+            if self.has_current_rules {
+                restored.restore_current_rules(self.histories.clone());
+            }
+            assert_eq!(restored, self.lender);
         }
         let queued: usize = self.store.0.values().map(VecDeque::len).sum();
         assert_eq!(
@@ -255,7 +298,10 @@ impl World {
         let (rows, lender) = (&mut self.rows, &self.lender);
         match row {
             Row::Group(group) => set(&mut rows.groups, Arc::clone(&group), lender.group(&group)),
-            Row::Member(id) => set(&mut rows.members, id, lender.member(id)),
+            Row::Member(id) => {
+                set(&mut rows.members, id, lender.member(id));
+                set(&mut self.histories, id, lender.history(id));
+            }
             Row::Entry(group, at) => set(
                 &mut rows.entries,
                 (Arc::clone(&group), at),
@@ -319,6 +365,7 @@ impl World {
     pub(crate) fn deny(&mut self, number: usize, multiples_of: Option<u64>) {
         self.workers[number].denied = multiples_of;
         self.workers[number].denied_at = self.now;
+        self.change(number, Borrower::withdraw_declines);
     }
 
     pub(crate) fn end(&mut self, number: usize) {
@@ -414,15 +461,16 @@ impl World {
         let (worker, job) = (&mut self.workers[number], loan.job.body.id);
         let grant = worker.grants[&loan.group];
         assert!(!grant.is_suspended && loan.job.qos <= grant.qos);
-        let (_, borrower) = worker.session.as_mut().unwrap();
+        let (member, borrower) = worker.session.as_mut().unwrap();
         if worker.denied.is_some_and(|it| job.is_multiple_of(it)) {
+            self.declines.insert((job, *member));
             let keep = worker.denied_at.plus(KEEP).since(self.now);
             return borrower.on_finished(Outcome::Declined { keep });
         }
         let entry = self.lender.entry(&loan.group, job).unwrap();
         assert!(matches!(entry.phase, Phase::Lent { number, .. } if number == loan.number));
         assert!(
-            !entry.is_suspect() || worker.in_flight.is_empty(),
+            self.has_current_rules || !entry.is_suspect() || worker.in_flight.is_empty(),
             "{job} is not alone"
         );
         worker.received.push(job);
@@ -473,28 +521,6 @@ impl World {
                 return self.check_idle();
             }
             (0..self.workers.len()).for_each(|it| self.carry_loans(it, usize::MAX));
-        }
-    }
-
-    /// Checks that no idle worker may take a job without a key, or leaves one in a queue.
-    fn check_idle(&self) {
-        for (number, worker) in self.workers.iter().enumerate() {
-            let is_idle = self.status(number) == Some(Status::Connected)
-                && worker.in_flight.is_empty()
-                && worker.window > 0;
-            let Some((id, _)) = worker.session.as_ref().filter(|_| is_idle) else {
-                continue;
-            };
-            for (group, _) in worker.grants.iter().filter(|(_, it)| !it.is_suspended) {
-                assert!(self.store.is_empty(group) || self.lender.extent(group).waiting >= 1_024);
-            }
-            for ((group, job), entry) in &self.rows.entries {
-                let may_take = worker.grants.get(group).is_some_and(|it| !it.is_suspended)
-                    && entry.phase == Phase::Ready
-                    && entry.job.key.is_none()
-                    && !entry.decliners.contains(id);
-                assert!(!may_take, "worker {number} could take {job}");
-            }
         }
     }
 

@@ -1,12 +1,11 @@
 //! Passes loans from shard 0 to the sessions of another shard, and their reports back. The leader of that
 //! shard does both, from its own replicas, and may repeat either.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use codec::ClientId;
-use raft_store::{GroupCommand, Machine, Response, SentLoan, Shard, ShardId};
-use session::group::{Loan, MemberId};
+use raft_store::{Feature, GroupCommand, LoanBody, Machine, Response, SentLoan, Shard, ShardId};
 use tokio::time::{sleep, timeout_at};
 
 use crate::base::ticks;
@@ -15,7 +14,7 @@ use crate::cluster::leader_duties::propose_as_leader;
 
 /// The most loans or reports in a batch.
 const BATCH_MAX: usize = 512;
-/// The size of the loans in a batch, which one message may exceed.
+/// The size of the messages in a batch, and separately of its names, which one loan may exceed.
 const BYTES_MAX: usize = 1 << 20;
 /// Delay before a failed batch is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -120,43 +119,44 @@ fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
     });
     let first = rotation.checked_rem(behind.len()).unwrap_or(0);
     behind.rotate_left(first);
-    let (mut batch, mut bytes) = (Vec::new(), 0_usize);
+    let shares_bodies = own.with_machine(|it| it.has(Feature::JobRules));
+    let (mut batch, mut bytes, mut name_bytes) = (Vec::new(), 0_usize, 0_usize);
+    // The index of the loan that carries each message, by the ID of its body.
+    let mut carriers = BTreeMap::new();
     for (seen, client_id, member) in behind {
-        let loans =
-            zero.with_machine(|it| Vec::from_iter(it.loans_after(member, seen).take(BATCH_MAX)));
-        // A loan without a message has ended since, and the borrower would ignore those behind it.
-        for sent in loans
-            .into_iter()
-            .map_while(|loan| with_message(zero, &client_id, member, loan))
-        {
-            bytes = bytes.saturating_add(sent.message.memory_bytes());
-            batch.push(sent);
-            if batch.len() >= BATCH_MAX || bytes >= BYTES_MAX {
+        let max = BATCH_MAX.saturating_sub(batch.len());
+        for loan in zero.with_machine(|it| Vec::from_iter(it.loans_after(member, seen).take(max))) {
+            let id = loan.job.body.id;
+            let body = if shares_bodies && let Some(index) = carriers.get(&id) {
+                LoanBody::SameAs(*index)
+            } else if bytes < BYTES_MAX
+                && let Some(stored) = zero.message(id)
+            {
+                carriers.insert(id, u32::try_from(batch.len()).unwrap_or(u32::MAX));
+                bytes = bytes.saturating_add(stored.message.memory_bytes());
+                let left_ms = stored.expires_at.map(|at| {
+                    at.as_millis()
+                        .saturating_sub(zero.leader_time().as_millis())
+                });
+                LoanBody::Carried(Box::new(stored.message.clone()), left_ms)
+            } else {
+                // The batch is full, or the loan has ended. The borrower would ignore those behind it.
+                break;
+            };
+            name_bytes += client_id.as_str().len() + loan.group.as_str().len();
+            batch.push(SentLoan {
+                client_id: client_id.clone(),
+                member,
+                generation: loan.generation,
+                number: loan.number,
+                group: loan.group,
+                qos: loan.job.qos,
+                body,
+            });
+            if batch.len() >= BATCH_MAX || name_bytes >= BYTES_MAX {
                 return batch;
             }
         }
     }
     batch
-}
-
-fn with_message(
-    zero: &Shard,
-    client_id: &ClientId,
-    member: MemberId,
-    loan: Loan,
-) -> Option<SentLoan> {
-    let stored = zero.message(loan.job.body.id)?;
-    Some(SentLoan {
-        client_id: client_id.clone(),
-        member,
-        generation: loan.generation,
-        number: loan.number,
-        group: loan.group,
-        qos: loan.job.qos,
-        message: stored.message.clone(),
-        expires_in_ms: stored.expires_at.map(|at| {
-            at.as_millis()
-                .saturating_sub(zero.leader_time().as_millis())
-        }),
-    })
 }

@@ -1,5 +1,5 @@
 //! What the leader of a shard does for the queues of groups by its own clock: it returns the jobs of members
-//! that stay offline, advances the timers of jobs, and publishes dead letters.
+//! whose grace has ended, advances the timers of jobs, and publishes dead letters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 use codec::{ClientId, Message, Utf8};
 use raft_store::model::command::Targets;
 use raft_store::{
-    Command, DeadJob, Epoch, GroupCommand, Machine, Response, Shard, ShardId, group_queue_id,
+    Command, DEAD_LETTER_GROUP, DeadJob, Debtor, Feature, GroupCommand, Machine, Response, Shard,
+    ShardId, group_queue_id,
 };
 use session::group::Death;
 
+use super::grace::Grace;
 use crate::base::ticks::{self, Rest};
 use crate::cluster::broker::Broker;
 use crate::cluster::leader_duties::propose_as_leader;
@@ -31,9 +33,8 @@ const RETURNS_MAX: usize = 256;
 const LETTERS_MAX: usize = 256;
 const LETTER_BYTES_MAX: usize = 1 << 20;
 
-/// For each offline member with messages in flight: its last epoch, and when its grace ends, unless it has
-/// nothing to return.
-type Graces = BTreeMap<ClientId, (Epoch, Option<Instant>)>;
+/// The grace of each member with jobs, and the member's state when it was last found to have none to return.
+type Graces = BTreeMap<ClientId, (Grace, Option<Debtor>)>;
 
 /// Runs the duties while this node leads the shard, until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
@@ -42,13 +43,20 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
     };
     let mut graces = Graces::new();
     loop {
+        if shard == ShardId::ZERO
+            && replica.with_machine(|it| {
+                it.has(Feature::JobRules) && it.is_lending() && it.awaited().next().is_none()
+            })
+        {
+            broker.dispatch.routes.address_groups_together();
+        }
         let began = Instant::now();
         let Some(local) = broker.serving().filter(|_| replica.is_leader()) else {
             graces.clear();
             ticks::pause(POLL_INTERVAL).await;
             continue;
         };
-        let mut commands = returns(&broker, &local, replica, &mut graces);
+        let mut commands = returns(&broker, replica, &mut graces);
         commands.extend(burials(&broker, &local, replica));
         if replica
             .with_machine(Machine::lending_deadline)
@@ -63,34 +71,39 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
                 count::groups::dead_letter();
             }
         }
-        if responses
-            .iter()
-            .zip(&commands)
-            .all(|(_, it)| *it == Command::Barrier)
-        {
+        if responses.is_empty() || !commands.iter().any(is_burial) {
             ticks::pause(pause.max(POLL_INTERVAL)).await;
         }
     }
 }
 
-/// Returns the commands for the members that have been offline for `mqtt.shared_grace` while another is
-/// connected. Without one, a member keeps its jobs, and gets them again under their packet IDs.
-fn returns(
-    broker: &Broker,
-    local: &LocalIncarnation,
-    replica: &Shard,
-    graces: &mut Graces,
-) -> Vec<Command> {
+/// Returns the commands for the members whose grace has ended. A job returns if another member is connected,
+/// or if the job keeps failing and can become a dead letter. Otherwise the member keeps its jobs, and gets
+/// them again under their packet IDs.
+fn returns(broker: &Broker, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
+    let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
+        return Vec::new();
+    };
     let (mut known, now, mut commands) = (std::mem::take(graces), Instant::now(), Vec::new());
-    for (client_id, epoch) in replica.with_machine(Machine::offline_borrowers) {
-        let same = known.remove(&client_id).filter(|(of, _)| *of == epoch);
-        let mut ends_at =
-            same.map_or_else(|| Some(now + broker.config.mqtt.shared_grace), |(_, at)| at);
-        if ends_at.is_some_and(|at| at <= now) && commands.len() < RETURNS_MAX {
+    for debtor in replica.with_machine(Machine::hosted_debtors) {
+        let Debtor {
+            client_id, epoch, ..
+        } = debtor.clone();
+        let (before, finished) = known.remove(&client_id).unzip();
+        let grace = Grace::after(before, &debtor, now);
+        let mut is_finished = finished.flatten().as_ref() == Some(&debtor);
+        if !is_finished
+            && grace.has_ended(broker.config.mqtt.shared_grace, now)
+            && commands.len() < RETURNS_MAX
+        {
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
-            ends_at = (!groups.is_empty()).then(|| now + POLL_INTERVAL);
+            is_finished = groups.is_empty();
             for group in groups {
-                if local.routes.group_members(&group) > 0 {
+                let has_use = zero.with_machine(|it| {
+                    it.has_other_member(&group, &client_id)
+                        || (grace.was_resumed(&debtor) && it.has_dead_letter_topic(&group))
+                });
+                if has_use {
                     commands.push(
                         GroupCommand::Return {
                             client_id: client_id.clone(),
@@ -102,7 +115,7 @@ fn returns(
                 }
             }
         }
-        graces.insert(client_id, (epoch, ends_at));
+        graces.insert(client_id, (grace, is_finished.then_some(debtor)));
     }
     commands
 }
@@ -156,7 +169,7 @@ fn dead_letter(job: &Message, dead: &DeadJob) -> Message {
     };
     let added = [
         ("holdfast-topic", job.topic.as_str()),
-        ("holdfast-group", dead.group.as_str()),
+        (DEAD_LETTER_GROUP, dead.group.as_str()),
         ("holdfast-reason", reason),
     ];
     let added = added

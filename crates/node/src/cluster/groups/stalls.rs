@@ -1,12 +1,11 @@
 //! Watches the members of shared subscriptions on this node. One that stops acknowledging or reading
-//! is stalled. If it stays so and may hold messages, it is disconnected, which returns them.
+//! is stalled. If it stays so and another member could take its jobs, it is disconnected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use codec::TopicFilter;
-use raft_store::{CloseReason, ConnectionId};
+use raft_store::{CloseReason, ConnectionId, Holder, Machine, ShardId};
 
 use super::wait::Wait;
 use crate::api::UnknownFields;
@@ -15,7 +14,6 @@ use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
-use crate::delivery::member_load::Activity;
 use crate::delivery::registry::LocalMember;
 use crate::metrics::count;
 
@@ -34,11 +32,24 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
         let mut members = Vec::new();
         // Without a lease, acknowledgements may wait unread.
         if let Some(local) = broker.serving() {
-            members = local.registry.shared_members();
+            members = local_members(&broker, &local);
+            let mut late = Vec::new();
             for member in &members {
-                let wait = check(&broker, &local, member, before.get(&member.connection));
+                let now = Instant::now();
+                let wait = Wait::after(
+                    before.get(&member.connection).copied(),
+                    member.mailbox.member.activity(),
+                    now,
+                );
+                let timeout = broker.config.mqtt.shared_ack_timeout;
+                let is_late = !timeout.is_zero() && wait.length(now) >= timeout;
+                set_stalled(member, is_late || wait.is_stalled(now));
+                if is_late {
+                    late.push(member);
+                }
                 known.insert(member.connection, wait);
             }
+            disconnect(&broker, &late);
         }
         let (stalled, others): (Vec<_>, Vec<_>) = members
             .iter()
@@ -63,55 +74,73 @@ fn first_memberships(memberships: impl Iterator<Item = GroupMember>) -> Vec<Grou
     reported
 }
 
-fn check(
-    broker: &Broker,
-    local: &LocalIncarnation,
-    member: &LocalMember,
-    before: Option<&Wait>,
-) -> Wait {
-    let load = &member.mailbox.member;
-    let (activity, now) = (load.activity(), Instant::now());
-    let wait = Wait::after(before.copied(), activity, now);
-    let (client_id, is_stalled) = (member.client_id.as_str(), wait.is_stalled(now));
-    if is_stalled && !load.is_stalled() {
+/// Returns the connections of this node that are members of a group, or have left it and still have jobs.
+fn local_members(broker: &Broker, local: &LocalIncarnation) -> Vec<LocalMember> {
+    let mut members = local.registry.shared_members();
+    let zero = broker.shards.shard(ShardId::ZERO);
+    for (client_id, groups) in zero
+        .map(|it| it.with_machine(Machine::departed_clients))
+        .unwrap_or_default()
+    {
+        let shard = broker.shards.shard(broker.shard_of(&client_id));
+        let holder =
+            shard.and_then(|shard| shard.with_machine(|it| it.session_view(&client_id))?.holder);
+        if let Some(Holder {
+            node,
+            incarnation,
+            connection,
+        }) = holder
+            && (node, incarnation) == (local.id.node, local.id.incarnation)
+            && !local.registry.is_member(connection)
+            && let Some((client_id, is_hosted)) = local.registry.client(connection)
+            && let Some(mailbox) = local.registry.mailbox(connection)
+        {
+            members.push(LocalMember {
+                connection,
+                client_id,
+                is_hosted,
+                groups: Vec::from_iter(groups),
+                mailbox,
+            });
+        }
+    }
+    members
+}
+
+fn set_stalled(member: &LocalMember, is_stalled: bool) {
+    if is_stalled == member.mailbox.member.is_stalled() {
+        return;
+    }
+    if is_stalled {
         tracing::warn!(
-            client_id,
+            client_id = member.client_id.as_str(),
             "a member of a shared subscription has stopped acknowledging or reading"
         );
     }
-    if is_stalled != load.is_stalled() {
-        load.set_stalled(is_stalled);
-        member.mailbox.announce();
-    }
-    let timeout = broker.config.mqtt.shared_ack_timeout;
-    if !timeout.is_zero()
-        && wait.length(now) >= timeout
-        && delays_others(broker, local, member, activity)
-    {
-        tracing::warn!(
-            client_id,
-            "disconnecting a member that has exceeded mqtt.shared_ack_timeout"
-        );
-        member.mailbox.push(Mail::Close(CloseReason::QueueFull));
-    }
-    wait
+    member.mailbox.member.set_stalled(is_stalled);
+    member.mailbox.announce();
 }
 
-/// Returns whether a disconnect could let other members continue. A connection that does not read
-/// returns its own loans when it stalls, but those of a hosted session stay in flight.
-fn delays_others(
-    broker: &Broker,
-    local: &LocalIncarnation,
-    member: &LocalMember,
-    activity: Activity,
-) -> bool {
-    let has_others = |group: &Arc<TopicFilter>| local.routes.group_members(group) > 1;
-    if activity.owes {
-        return member.groups.iter().any(has_others);
+/// Disconnects the members that have exceeded the timeout, as far as shard 0 can do without them. Its log
+/// orders the stalls on all nodes, so the last member of a group to stall finds the others stalled.
+fn disconnect(broker: &Broker, late: &[&LocalMember]) {
+    let Some(zero) = broker
+        .shards
+        .shard(ShardId::ZERO)
+        .filter(|_| !late.is_empty())
+    else {
+        return;
+    };
+    let replaceable = zero.with_machine(Machine::replaceable_clients);
+    for member in late {
+        if replaceable.contains(&member.client_id) {
+            tracing::warn!(
+                client_id = member.client_id.as_str(),
+                "disconnecting a member that has exceeded mqtt.shared_ack_timeout"
+            );
+            member.mailbox.push(Mail::Close(CloseReason::QueueFull));
+        }
     }
-    let shard = broker.shards.shard(broker.shard_of(&member.client_id));
-    let held = shard.map(|shard| shard.with_machine(|it| it.returnable_groups(&member.client_id)));
-    held.iter().flatten().any(has_others)
 }
 
 fn describe(broker: &Broker, member: &LocalMember) -> impl Iterator<Item = GroupMember> {

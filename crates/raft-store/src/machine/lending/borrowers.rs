@@ -1,24 +1,26 @@
 //! PURE. The borrowers of hosted sessions. An accepted loan is an ordinary delivery in flight, so it is
 //! resumed like any other (G2, G3).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codec::{ClientId, Qos, TopicFilter};
 use session::group::{Borrower, Grant, Group, Job, Loan, MemberId, Outcome, Status, grant_of};
-use session::{Output, Session};
+use session::{Delivery, Output, Session};
 
 use crate::machine::bodies::Referrers;
-use crate::machine::publish::Offered;
 use crate::machine::{Machine, SessionRecord, is_group_queue};
 use crate::model::command::{Acknowledgement, Effect};
+use crate::model::feature::Feature;
 use crate::model::ids::Epoch;
-use crate::model::lending::{LendingKey, SentLoan};
+use crate::model::lending::{HostedState, LendingKey, LoanBody, SentLoan};
 
 /// The borrower of a session. It lasts as long as the session, so that no late loan can match a later one.
 #[derive(Debug)]
 pub(super) struct Hosted {
     pub(super) id: MemberId,
     pub(super) borrower: Borrower,
+    pub(super) state: HostedState,
     /// Whether it is in `Lending::touched`.
     pub(super) is_touched: bool,
 }
@@ -40,17 +42,32 @@ fn grants_of<'a>(
         .collect()
 }
 
-impl SessionRecord {
-    /// Returns the number of loans that fit. The session's own queue goes first.
-    fn free_for_loans(&self) -> u16 {
-        let session = self.session.as_deref().filter(|_| self.queue_len() == 0);
-        session.map_or(0, Session::free_window)
+impl Hosted {
+    pub(super) fn new(id: MemberId, borrower: Borrower, state: HostedState) -> Self {
+        Self {
+            id,
+            borrower,
+            state,
+            is_touched: false,
+        }
+    }
+
+    /// Returns the number of loans that fit the session.
+    fn free_for_loans(&self, record: &SessionRecord) -> u16 {
+        let Some(session) = record.session.as_deref() else {
+            return 0;
+        };
+        self.state.turns.free(
+            session,
+            record.queue_len() > 0,
+            self.borrower.state().loans.len(),
+        )
     }
 }
 
 impl Machine {
     /// Returns the borrower of a session that is changing, if it has one.
-    fn touch(&mut self, client_id: &ClientId) -> Option<&mut Borrower> {
+    pub(super) fn touch(&mut self, client_id: &ClientId) -> Option<&mut Borrower> {
         let hosted = self.lending.borrowers.get_mut(client_id)?;
         if !std::mem::replace(&mut hosted.is_touched, true) {
             self.lending.touched.push(client_id.clone());
@@ -101,6 +118,7 @@ impl Machine {
                 epoch: record.epoch.0,
             },
             borrower: Borrower::new(record.holder.map_or(Status::Offline, |_| Status::Connected)),
+            state: HostedState::default(),
             is_touched: false,
         };
         self.lending
@@ -116,6 +134,11 @@ impl Machine {
             // It may have been a member since before the start.
             None => self.enroll(client_id),
         }
+    }
+
+    pub(in crate::machine) fn on_borrower_connected(&mut self, client_id: &ClientId) {
+        self.set_borrower_status(client_id, Status::Connected);
+        self.withdraw_declines(client_id);
     }
 
     pub(super) fn set_stalled(&mut self, client_id: &ClientId, epoch: Epoch, is_stalled: bool) {
@@ -154,9 +177,36 @@ impl Machine {
 
     /// Settles the loans that a session's outputs have finished.
     pub(in crate::machine) fn follow_outputs(&mut self, client_id: &ClientId, outputs: &[Output]) {
-        if let Some(borrower) = self.touch(client_id) {
-            borrower.follow(outputs);
+        let Some(borrower) = self.touch(client_id) else {
+            return;
+        };
+        borrower.follow(outputs);
+        if self.has(Feature::JobRules)
+            && let Some(hosted) = self.lending.borrowers.get_mut(client_id)
+            && let Some(record) = self.sessions.get(client_id)
+            && let Some(session) = record.session.as_deref()
+        {
+            hosted
+                .state
+                .turns
+                .follow(session, record.queue_len() > 0, outputs);
         }
+    }
+
+    /// Asks for the jobs that a session has declined under other rights or another Maximum Packet Size.
+    pub(in crate::machine) fn withdraw_declines(&mut self, client_id: &ClientId) {
+        if self.has(Feature::JobRules)
+            && let Some(borrower) = self.touch(client_id)
+        {
+            borrower.withdraw_declines();
+        }
+    }
+
+    /// Returns whether the delivery at a position belongs to a group, so that a purge of the session spares it.
+    pub(in crate::machine) fn is_spared_loan(&self, client_id: &ClientId, position: u64) -> bool {
+        let hosted = self.lending.borrowers.get(client_id);
+        self.has(Feature::JobRules)
+            && hosted.is_some_and(|it| it.borrower.state().loans.contains_key(&position))
     }
 
     /// Gives the delivery at a position back to its group, if it is a loan. Returns whether it is.
@@ -201,21 +251,6 @@ impl Machine {
         }
     }
 
-    pub(super) fn return_jobs(
-        &mut self,
-        client_id: &ClientId,
-        epoch: Epoch,
-        group: &Group,
-        effects: &mut Vec<Effect>,
-    ) {
-        let record = self.sessions.get(client_id);
-        if record.is_some_and(|it| it.epoch == epoch && it.connections().next().is_none()) {
-            for delivery in self.take_sent(client_id, group, self.budget.allowance(), effects) {
-                self.reassign(client_id, delivery);
-            }
-        }
-    }
-
     /// Makes the reports that are due.
     pub(super) fn report_touched(&mut self, effects: &mut Vec<Effect>) {
         // A report can cause a loan, which touches its borrower again.
@@ -230,7 +265,9 @@ impl Machine {
             hosted.is_touched = false;
             let (id, report) = (
                 hosted.id,
-                hosted.borrower.report(record.free_for_loans(), &client_id),
+                hosted
+                    .borrower
+                    .report(hosted.free_for_loans(record), &client_id),
             );
             self.lending.changed.insert(LendingKey::Borrower(client_id));
             if let Some(report) = report {
@@ -247,63 +284,91 @@ impl Machine {
         loan: &Loan,
         effects: &mut Vec<Effect>,
     ) {
-        if self
+        let Some(hosted) = self
             .lending
             .borrowers
             .get(client_id)
-            .is_none_or(|it| it.id != member)
-        {
+            .filter(|it| it.id == member)
+        else {
             return;
-        }
+        };
         let record = self
             .sessions
             .get(client_id)
-            .filter(|it| it.free_for_loans() > 0);
-        let copy = record.and_then(|it| {
-            let session = it.session.as_deref()?;
-            Some((
-                session.meta().next_position,
-                loan.delivery(session.subscription(&loan.group)?),
-            ))
-        });
+            .filter(|it| hosted.free_for_loans(it) > 0);
+        let subscription = record.and_then(|it| it.session.as_deref()?.subscription(&loan.group));
+        let copy = subscription.map(|it| loan.delivery(it));
         let is_accepted = self
             .touch(client_id)
             .is_some_and(|it| it.accepts(loan, copy.is_some()));
-        let Some((position, delivery)) = copy.filter(|_| is_accepted) else {
+        let Some(delivery) = copy.filter(|_| is_accepted) else {
             return;
         };
-        let is_sent = matches!(
-            self.offer(client_id, delivery, true, effects),
-            Offered::Taken
-        );
-        match self.touch(client_id) {
-            Some(borrower) if is_sent => borrower.on_sent(position),
+        let position = self.send_loan(client_id, delivery, effects);
+        match (self.touch(client_id), position) {
+            (Some(borrower), Some(position)) => borrower.on_sent(position),
             // It has expired, which the session has counted.
-            Some(borrower) => borrower.on_finished(Outcome::Done),
-            None => {}
+            (Some(borrower), None) => borrower.on_finished(Outcome::Done),
+            (None, _) => {}
         }
     }
 
-    /// Offers a loan from shard 0 to its session.
-    pub(super) fn borrow_sent(&mut self, sent: SentLoan, effects: &mut Vec<Effect>) {
-        let body = self.begin_body(
-            &sent.message,
-            self.expiry_in(sent.expires_in_ms),
-            None,
-            Referrers::Any,
-        );
-        let loan = Loan {
-            generation: sent.generation,
-            number: sent.number,
-            group: sent.group,
-            job: Job {
-                body: body.reference,
-                qos: sent.qos.max(Qos::AtLeastOnce),
-                retain: sent.message.retain,
-                key: None,
-            },
-        };
-        self.borrow(&sent.client_id, sent.member, &loan, effects);
-        self.finish_body(&body);
+    /// Puts an accepted loan in flight, and returns its position unless it has expired.
+    fn send_loan(
+        &mut self,
+        client_id: &ClientId,
+        delivery: Delivery,
+        effects: &mut Vec<Effect>,
+    ) -> Option<u64> {
+        let record = self.sessions.get_mut(client_id)?;
+        let (body, mut outputs) = (delivery.body.id(), std::mem::take(&mut self.outputs));
+        let position = record
+            .session
+            .as_mut()?
+            .send_loan(self.time, delivery, &mut outputs);
+        if position.is_some() {
+            self.bodies.retain(body);
+            if let Some(queue) = &mut record.queue {
+                queue.make_way();
+            }
+        }
+        self.process_outputs(client_id, &mut outputs, effects);
+        self.outputs = outputs;
+        position
+    }
+
+    /// Offers loans from shard 0 to their sessions.
+    pub(super) fn borrow_sent(&mut self, loans: Vec<SentLoan>, effects: &mut Vec<Effect>) {
+        let mut bodies = BTreeMap::new();
+        for (index, sent) in (0..u32::MAX).zip(loans) {
+            let carrier = match sent.body {
+                LoanBody::SameAs(earlier) => earlier,
+                LoanBody::Carried(message, left_ms) => {
+                    bodies.insert(
+                        index,
+                        self.begin_body(&message, self.expiry_in(left_ms), None, Referrers::Any),
+                    );
+                    index
+                }
+            };
+            let Some(body) = bodies.get(&carrier) else {
+                continue;
+            };
+            let loan = Loan {
+                generation: sent.generation,
+                number: sent.number,
+                group: sent.group,
+                job: Job {
+                    body: body.reference,
+                    qos: sent.qos.max(Qos::AtLeastOnce),
+                    retain: body.stored.message.retain,
+                    key: None,
+                },
+            };
+            self.borrow(&sent.client_id, sent.member, &loan, effects);
+        }
+        for body in bodies.values() {
+            self.finish_body(body);
+        }
     }
 }

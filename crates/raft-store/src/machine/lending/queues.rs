@@ -8,6 +8,7 @@ use codec::{ClientId, SubscriptionIdentifier};
 use session::group::{Group, Input, Job, Loss, MemberId, Policy, Queues};
 use session::{Body, Delivery, QueueOverflow};
 
+use crate::machine::bodies::Bodies;
 use crate::machine::groups::group_of_queue;
 use crate::machine::publish::Offered;
 use crate::machine::segments::Segments;
@@ -15,8 +16,8 @@ use crate::machine::session_table::SessionTable;
 use crate::machine::shared::SharedReach;
 use crate::machine::{Machine, SessionRecord, group_queue_id, is_group_queue};
 use crate::model::command::Effect;
-use crate::model::lending::Declaration;
-use crate::model::lending::LendingKey;
+use crate::model::feature::Feature;
+use crate::model::lending::{DEAD_LETTER_GROUP, Declaration, LendingKey};
 use crate::model::paging::EndedQueue;
 use crate::model::state::StateKey;
 
@@ -41,6 +42,7 @@ pub(super) struct Backlogs<'a> {
     pub(super) queues: &'a BTreeMap<Group, GroupQueue>,
     pub(super) sessions: &'a mut SessionTable<SessionRecord>,
     pub(super) segments: &'a mut Segments,
+    pub(super) bodies: &'a mut Bodies,
     pub(super) changes: &'a mut BTreeSet<StateKey>,
     /// Where changed seats are recorded, if they are rows.
     pub(super) changed_seats: Option<&'a mut BTreeSet<LendingKey>>,
@@ -51,6 +53,14 @@ impl Queues for Backlogs<'_> {
         if let Some(changed) = &mut self.changed_seats {
             changed.insert(LendingKey::Seat(member, Group::clone(group)));
         }
+    }
+
+    fn is_dead_letter(&mut self, job: &Job) -> bool {
+        let Some(message) = self.bodies.message(job.body.id) else {
+            return false;
+        };
+        let mut properties = message.properties.user_properties.iter();
+        properties.any(|(name, _)| name.as_str() == DEAD_LETTER_GROUP)
     }
 
     fn is_empty(&self, group: &Group) -> bool {
@@ -107,14 +117,11 @@ impl Machine {
             client_id,
             unsaved_from: 0,
         };
-        self.lending
-            .queues
-            .entry(Arc::clone(group))
-            .or_insert(queue);
+        self.lending.add_queue(group, queue);
     }
 
     pub(super) fn close_queue(&mut self, group: &Group, effects: &mut Vec<Effect>) {
-        let Some(GroupQueue { client_id, .. }) = self.lending.queues.remove(group) else {
+        let Some(GroupQueue { client_id, .. }) = self.lending.remove_queue(group) else {
             return;
         };
         self.changes.insert(StateKey::Session(client_id.clone()));
@@ -185,7 +192,8 @@ impl Machine {
         bounded: Bounded,
         effects: &mut Vec<Effect>,
     ) -> SharedReach {
-        if self.awaits_members() && self.lending.lender.group(group).is_none() {
+        if self.awaits_members() && group.is_shared() && self.lending.lender.group(group).is_none()
+        {
             self.tell_lender(
                 Input::SetPolicy(Arc::clone(group), Policy::default()),
                 effects,
@@ -210,6 +218,7 @@ impl Machine {
                 .collect(),
             share: None,
         };
+        self.lend_earlier_jobs(group, effects);
         let is_empty =
             self.queue_len(&client_id) == 0 && self.lending.lender.extent(group).waiting == 0;
         if is_empty {
@@ -233,6 +242,28 @@ impl Machine {
         SharedReach::Delivered
     }
 
+    /// Lends the jobs that the same command or step has queued, which would otherwise fill a small queue.
+    fn lend_earlier_jobs(&mut self, group: &Group, effects: &mut Vec<Effect>) {
+        if self.has(Feature::JobRules)
+            && self
+                .lending
+                .lender
+                .group(group)
+                .is_some_and(|it| it.due.is_some())
+        {
+            let spent = self.call_lender(effects, |lender, now, queues, out| {
+                lender.lend_from(group, now, queues, out)
+            });
+            self.budget.spend(spent);
+        }
+    }
+
+    /// Returns the size of the jobs that have left a session's queue and wait for a member.
+    pub(in crate::machine) fn waiting_bytes(&self, client_id: &ClientId) -> u64 {
+        group_of_queue(client_id)
+            .map_or(0, |group| self.lending.lender.extent(&group).waiting_bytes)
+    }
+
     /// Applies the limits to the queue together with the jobs that have left it and wait for a member. Those
     /// are the oldest, so `drop_oldest` drops them first.
     fn fits_beside_waiting(
@@ -243,6 +274,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> bool {
         let size = u64::from(job.body.size_bytes);
+        let mut disk_limit = None;
         for _ in 0..self.budget.allowance() {
             let extent = self.lending.lender.extent(group);
             let record = self.sessions.get(client_id).filter(|_| extent.waiting > 0);
@@ -253,9 +285,14 @@ impl Machine {
             ) else {
                 break;
             };
-            let (messages_max, bytes_max) = record.room(own, logged);
+            let (messages_max, mut bytes_max) = record.room(own, logged);
             let messages = record.counted_len().saturating_add(extent.waiting);
             let bytes = record.queue_bytes().saturating_add(extent.waiting_bytes);
+            if self.has(Feature::JobRules) {
+                // Like a session, a group above the disk share keeps the size that it had.
+                bytes_max = bytes_max
+                    .min(*disk_limit.get_or_insert_with(|| record.disk_limit(logged).max(bytes)));
+            }
             if messages < messages_max.into() && bytes.saturating_add(size) <= bytes_max {
                 break;
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use session::group::{Lender, Member, MemberId, Rows};
+use session::internal::History;
 
 use super::borrowers::Hosted;
 use super::queues::GroupQueue;
@@ -12,6 +13,13 @@ use crate::machine::{Machine, group_queue_id};
 use crate::model::feature::Feature;
 use crate::model::lending::{LendingKey, LendingRecord};
 use crate::model::paging::FREED_BODY;
+
+/// The rows of the lender while the machine is loaded.
+#[derive(Default)]
+pub(in crate::machine) struct LenderRows {
+    rows: Rows,
+    histories: BTreeMap<MemberId, History>,
+}
 
 impl Machine {
     pub(in crate::machine) fn lending_record(&self, key: &LendingKey) -> Option<LendingRecord> {
@@ -24,7 +32,11 @@ impl Machine {
             ),
             LendingKey::Member(id) => {
                 let member = self.stored_member(lender.member(*id)?);
-                LendingRecord::Member(member, lending.connections.holder(*id))
+                LendingRecord::Member(
+                    member,
+                    lending.connections.holder(*id),
+                    lender.history(*id)?.clone(),
+                )
             }
             LendingKey::Seat(id, group) => {
                 LendingRecord::Seat(*lender.member(*id)?.seats.get(group)?)
@@ -34,7 +46,11 @@ impl Machine {
             }
             LendingKey::Borrower(client_id) => {
                 let hosted = lending.borrowers.get(client_id)?;
-                LendingRecord::Borrower(hosted.id, hosted.borrower.state().clone())
+                LendingRecord::Borrower(
+                    hosted.id,
+                    hosted.borrower.state().clone(),
+                    hosted.state.clone(),
+                )
             }
             LendingKey::Report(number) => {
                 let (id, report) = lending.reports.get(number)?;
@@ -139,7 +155,7 @@ impl Machine {
         &mut self,
         key: LendingKey,
         record: LendingRecord,
-        rows: &mut Rows,
+        LenderRows { rows, histories }: &mut LenderRows,
     ) -> Result<(), StateError> {
         match (key, record) {
             (LendingKey::Status, LendingRecord::Status(status)) => {
@@ -156,14 +172,15 @@ impl Machine {
                         unsaved_from: session.meta().next_position,
                         client_id,
                     };
-                    self.lending.queues.insert(Arc::clone(&group), queue);
+                    self.lending.add_queue(&group, queue);
                 }
                 self.lending
                     .declared
                     .extend(row.policy.is_kept.then(|| (Arc::clone(&group), topic)));
                 rows.groups.insert(group, row);
             }
-            (LendingKey::Member(id), LendingRecord::Member(member, holder)) => {
+            (LendingKey::Member(id), LendingRecord::Member(member, holder, history)) => {
+                histories.insert(id, history);
                 holder.inspect(|holder| self.lending.connections.insert(id, *holder));
                 rows.members.insert(id, member);
             }
@@ -175,14 +192,10 @@ impl Machine {
                     .map_or(&group, |(known, _)| known);
                 rows.entries.insert((Arc::clone(group), position), entry);
             }
-            (LendingKey::Borrower(client_id), LendingRecord::Borrower(id, state)) => {
+            (LendingKey::Borrower(client_id), LendingRecord::Borrower(id, borrower, state)) => {
                 self.session(&client_id)
                     .ok_or(StateError::Missing("the session of a borrower"))?;
-                let hosted = Hosted {
-                    id,
-                    borrower: state.into(),
-                    is_touched: false,
-                };
+                let hosted = Hosted::new(id, borrower.into(), state);
                 self.lending
                     .borrowers
                     .insert(self.stored_client_id(&client_id), hosted);
@@ -205,8 +218,14 @@ impl Machine {
         Ok(())
     }
 
-    pub(in crate::machine) fn restore_lender(&mut self, rows: Rows) -> Result<(), StateError> {
-        self.lending.lender = Lender::restore(rows)?;
+    pub(in crate::machine) fn restore_lender(
+        &mut self,
+        stored: LenderRows,
+    ) -> Result<(), StateError> {
+        self.lending.lender = Lender::restore(stored.rows)?;
+        if self.has(Feature::JobRules) {
+            self.lending.lender.restore_current_rules(stored.histories);
+        }
         Ok(())
     }
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use codec::{ClientId, Qos, TopicName};
+use codec::{ClientId, TopicName};
+use session::SessionLimits;
 use session::group::{Death, Entry, Group, Loan, MemberId, Report, Status};
-use session::{Resend, SessionLimits};
 
 use crate::machine::Machine;
-use crate::model::ids::{Epoch, NodeId, ShardId};
+use crate::model::ids::{NodeId, ShardId};
 use crate::model::paging::FREED_BODY;
 
 /// A group and its backlog.
@@ -25,7 +25,7 @@ pub struct LentGroup {
     pub messages: u64,
     /// The body ID of the oldest one.
     pub oldest_body: Option<u64>,
-    /// Its members that are not suspended.
+    /// The members that get its jobs, or still have some.
     pub members: Vec<LentMember>,
 }
 
@@ -63,18 +63,18 @@ impl Machine {
     pub fn lent_groups(&self) -> Vec<LentGroup> {
         let (lending, lender) = (&self.lending, &self.lending.lender);
         let groups = lending.queues.iter().map(|(group, queue)| {
-            let (extent, record) = (lender.extent(group), self.sessions.get(&queue.client_id));
-            let members = lender.members_of(group).filter(|(_, it, _)| {
-                it.seats
-                    .get(group)
-                    .is_some_and(|seat| !seat.grant.is_suspended)
-            });
-            let members = members.map(|(id, member, loans)| LentMember {
-                client_id: member.client_id.clone(),
-                status: member.status,
-                node: lending.connections.holder(id).map(|it| it.node),
-                loans,
-            });
+            let members = lender
+                .borrowers_of(group)
+                .into_iter()
+                .filter_map(|(id, loans)| {
+                    let member = lender.member(id)?;
+                    Some(LentMember {
+                        client_id: member.client_id.clone(),
+                        status: member.status,
+                        node: lending.connections.holder(id).map(|it| it.node),
+                        loans,
+                    })
+                });
             let taken = lender
                 .entries_from(group, 0)
                 .next()
@@ -91,10 +91,7 @@ impl Machine {
                     .cloned()
                     .flatten()
                     .zip(lender.group(group).and_then(|it| it.policy.deliveries_max)),
-                messages: record
-                    .map_or(0, |it| it.counted_len())
-                    .saturating_add(extent.waiting)
-                    .saturating_add(extent.lent),
+                messages: self.jobs_of(group).unwrap_or(0),
                 oldest_body: taken.or_else(queued).filter(|id| *id != FREED_BODY),
                 members: members.collect(),
             }
@@ -125,56 +122,78 @@ impl Machine {
         dead.take(max).collect()
     }
 
-    /// Returns up to `max` jobs that keep failing in groups without a dead-letter topic, each with its group.
+    /// Returns the number of jobs that no member has acknowledged, if the group exists.
+    #[must_use]
+    pub fn jobs_of(&self, group: &Group) -> Option<u64> {
+        let queued = self
+            .sessions
+            .get(&self.lending.queues.get(group)?.client_id)?
+            .counted_len();
+        let extent = self.lending.lender.extent(group);
+        Some(
+            queued
+                .saturating_add(extent.waiting)
+                .saturating_add(extent.lent),
+        )
+    }
+
+    /// Returns up to `max` jobs that keep failing and are not about to become dead letters, each with its group.
     /// O(jobs outside the queues).
     #[must_use]
     pub fn failing_jobs(&self, max: usize) -> Vec<(Group, Entry)> {
-        let lender = &self.lending.lender;
-        let groups = lender.groups().filter(|it| {
-            lender
-                .group(it)
-                .is_some_and(|row| row.policy.deliveries_max.is_none())
-        });
-        let entries = groups.flat_map(|group| {
-            lender
-                .entries_from(group, 0)
-                .map(move |(_, entry)| (group, entry))
-        });
-        let failing = entries
-            .filter(|(_, entry)| entry.has_failed_alone())
-            .take(max);
+        let (lender, mut failing) = (&self.lending.lender, Vec::new());
+        for group in lender.groups() {
+            let tolerated = lender
+                .group(group)
+                .and_then(|it| it.policy.deliveries_max)
+                .map_or(0, NonZeroU32::get);
+            for (_, entry) in lender.entries_from(group, 0) {
+                if failing.len() < max && entry.has_failed_alone() && entry.failures > tolerated {
+                    failing.push((Arc::clone(group), entry.clone()));
+                }
+            }
+        }
         failing
-            .map(|(group, entry)| (Arc::clone(group), entry.clone()))
+    }
+
+    /// Returns the stalled clients whose disconnect would let other members continue, and end no group that has
+    /// jobs. O(seats and loans).
+    #[must_use]
+    pub fn replaceable_clients(&self) -> BTreeSet<ClientId> {
+        let lender = &self.lending.lender;
+        let members = lender.replaceable_members(|group| self.jobs_of(group) > Some(0));
+        members
+            .into_iter()
+            .filter_map(|id| Some(lender.member(id)?.client_id.clone()))
             .collect()
     }
 
-    /// Returns the offline members that have messages in flight, with their last epochs. O(members).
+    /// Returns the clients that have left all groups but may still have jobs, each with the groups of those jobs.
+    /// O(members).
     #[must_use]
-    pub fn offline_borrowers(&self) -> Vec<(ClientId, Epoch)> {
-        let offline = self
-            .lending
-            .borrowers
-            .iter()
-            .filter(|(_, it)| it.borrower.state().status == Status::Offline);
-        let holding = offline.filter_map(|(client_id, _)| {
-            let record = self.sessions.get(client_id)?;
-            (record.session.as_ref()?.inflight_len() > 0).then(|| (client_id.clone(), record.epoch))
-        });
-        holding.collect()
+    pub fn departed_clients(&self) -> Vec<(ClientId, BTreeSet<Group>)> {
+        let lender = &self.lending.lender;
+        let departed = lender.departed_members();
+        departed
+            .filter_map(|(id, groups)| {
+                Some((
+                    lender.member(id)?.client_id.clone(),
+                    groups.cloned().collect(),
+                ))
+            })
+            .collect()
     }
 
-    /// Returns the groups of which a session has QoS 1 messages in flight. O(in flight).
+    /// Returns whether a group has a connected member besides a client.
     #[must_use]
-    pub fn returnable_groups(&self, client_id: &ClientId) -> BTreeSet<Group> {
-        let in_flight = self
-            .session(client_id)
-            .into_iter()
-            .flat_map(session::Session::resume);
-        let groups = in_flight.filter_map(|resend| match resend {
-            Resend::Publish { delivery, .. } if delivery.qos == Qos::AtLeastOnce => delivery.share,
-            Resend::Publish { .. } | Resend::Pubrel { .. } => None,
-        });
-        groups.collect()
+    pub fn has_other_member(&self, group: &Group, client_id: &ClientId) -> bool {
+        self.lending.lender.has_other_member(group, client_id)
+    }
+
+    /// Returns whether a group has a dead-letter topic.
+    #[must_use]
+    pub fn has_dead_letter_topic(&self, group: &Group) -> bool {
+        matches!(self.lending.declared.get(group), Some(Some(_)))
     }
 
     /// Returns the number of this shard's newest report for shard 0.

@@ -41,7 +41,8 @@ fn act(world: &mut World, (kind, worker, how): (u8, usize, usize)) {
         93..96 => world.shards[shard].1.restart(),
         96..98 => world.install_snapshot(),
         98 if how % 3 == 0 => world.recover(),
-        98 | 99 if how % 3 == 1 => drop(world.apply(shard, &Command::RaiseVersion { version: 9 })),
+        100..110 if world.machine(0).awaited().next().is_none() => world.publish_own(worker),
+        99 | 110 => drop(world.apply(shard, &Command::RaiseVersion { version: 9 })),
         _ => world.bury(),
     }
 }
@@ -54,7 +55,7 @@ proptest! {
         entry_work in 1..40_u32,
         declared_in in 0..2_usize,
         earlier in prop::collection::vec((0..50_u8, 0..WORKERS, 0..210_usize), 0..40),
-        actions in prop::collection::vec((0..100_u8, 0..WORKERS, 0..210_usize), 0..300),
+        actions in prop::collection::vec((0..111_u8, 0..WORKERS, 0..210_usize), 0..300),
     ) {
         let mut world = World::new(entry_work);
         world.declare_as_before(declared_in);

@@ -26,7 +26,7 @@ pub struct PublishShared {
     /// Epoch of the publisher's connection; `None` if a node forwards a message that it received
     /// but could not deliver.
     pub epoch: Option<Epoch>,
-    /// The shared subscription, with `$share/`.
+    /// The shared subscription, with `$share/`, or [`every_group`](crate::model::lending::every_group).
     pub filter: TopicFilter,
     /// The message as it was published.
     pub message: Message,

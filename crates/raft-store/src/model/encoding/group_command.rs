@@ -18,7 +18,7 @@ use super::outbox::{
 use super::proto::group_command::Kind;
 use super::{EncodingError, proto};
 use crate::model::command::Targets;
-use crate::model::lending::{Declaration, GroupCommand, SentLoan};
+use crate::model::lending::{Declaration, GroupCommand, LoanBody, SentLoan};
 
 pub(super) fn group_command_to_proto(command: &GroupCommand) -> proto::GroupCommand {
     let kind = match command {
@@ -47,6 +47,7 @@ pub(super) fn group_command_to_proto(command: &GroupCommand) -> proto::GroupComm
                 .map(|(id, it)| report_to_proto(*id, it))
                 .collect(),
         }),
+        GroupCommand::WithdrawDeclines(it) => Kind::WithdrawDeclines(client_id_to_proto(it)),
         GroupCommand::ReportsTaken(upto) => Kind::ReportsTaken(*upto),
         GroupCommand::Borrow(loans) => Kind::Borrow(proto::Borrow {
             loans: loans.iter().map(loan_to_proto).collect(),
@@ -113,6 +114,10 @@ pub(super) fn group_command_from_proto(
             first: take.first,
             reports: all(take.reports, report_from_proto)?,
         },
+        Kind::WithdrawDeclines(it) => GroupCommand::WithdrawDeclines(client_id_from_proto(
+            "GroupCommand.withdraw_declines",
+            &it,
+        )?),
         Kind::ReportsTaken(upto) => GroupCommand::ReportsTaken(upto),
         Kind::Borrow(borrow) => GroupCommand::Borrow(all(borrow.loans, loan_from_proto)?),
         Kind::SetStalled(set) => {
@@ -173,6 +178,10 @@ fn declaration_from_proto(declaration: proto::Declaration) -> Result<Declaration
 }
 
 fn loan_to_proto(loan: &SentLoan) -> proto::SentLoan {
+    let (message, expires_in_ms, same_as) = match &loan.body {
+        LoanBody::Carried(message, left_ms) => (Some(message_to_proto(message)), *left_ms, None),
+        LoanBody::SameAs(index) => (None, None, Some(*index)),
+    };
     proto::SentLoan {
         client_id: client_id_to_proto(&loan.client_id),
         member: Some(member_id_to_proto(loan.member)),
@@ -180,12 +189,19 @@ fn loan_to_proto(loan: &SentLoan) -> proto::SentLoan {
         number: loan.number,
         group: loan.group.to_bytes(),
         qos: loan.qos.as_u8().into(),
-        message: Some(message_to_proto(&loan.message)),
-        expires_in_ms: loan.expires_in_ms,
+        message,
+        expires_in_ms,
+        same_as,
     }
 }
 
 fn loan_from_proto(loan: proto::SentLoan) -> Result<SentLoan, EncodingError> {
+    let body = if let Some(index) = loan.same_as {
+        LoanBody::SameAs(index)
+    } else {
+        let message = message_from_proto(present("SentLoan.message", loan.message)?)?;
+        LoanBody::Carried(Box::new(message), loan.expires_in_ms)
+    };
     Ok(SentLoan {
         client_id: client_id_from_proto("SentLoan.client_id", &loan.client_id)?,
         member: member_id_from_proto(present("SentLoan.member", loan.member)?)?,
@@ -193,7 +209,6 @@ fn loan_from_proto(loan: proto::SentLoan) -> Result<SentLoan, EncodingError> {
         number: loan.number,
         group: group_from_proto("SentLoan.group", loan.group)?,
         qos: qos_from_proto("SentLoan.qos", loan.qos)?,
-        message: message_from_proto(present("SentLoan.message", loan.message)?)?,
-        expires_in_ms: loan.expires_in_ms,
+        body,
     })
 }

@@ -9,9 +9,10 @@ use session::BodyRef;
 use session::group::{
     BorrowerState, Death, Entry, Focus, Grant, GroupRow, Job, Member, MemberId, Phase, Policy, Seat,
 };
+use session::internal::{History, Turns};
 
 use super::field::{
-    client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, present,
+    client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow, present,
     shard_from_proto,
 };
 use super::loans::{
@@ -23,7 +24,7 @@ use super::message::{qos_from_proto, topic_from_proto};
 use super::proto::JobPhase;
 use super::{EncodingError, from_bytes, proto};
 use crate::model::ids::Holder;
-use crate::model::lending::{LendingKey, LendingRecord, LendingStatus};
+use crate::model::lending::{HostedState, LendingKey, LendingRecord, LendingStatus};
 
 pub(super) fn encode_lending(record: &LendingRecord) -> Vec<u8> {
     match record {
@@ -36,9 +37,13 @@ pub(super) fn encode_lending(record: &LendingRecord) -> Vec<u8> {
             dead_letter_topic: topic.as_ref().map(TopicName::to_bytes),
         }
         .encode_to_vec(),
-        LendingRecord::Member(member, holder) => member_to_proto(member, *holder).encode_to_vec(),
+        LendingRecord::Member(member, holder, history) => {
+            member_to_proto(member, *holder, history).encode_to_vec()
+        }
         LendingRecord::Job(entry) => job_to_proto(entry).encode_to_vec(),
-        LendingRecord::Borrower(id, state) => borrower_to_proto(*id, state).encode_to_vec(),
+        LendingRecord::Borrower(id, state, hosted) => {
+            borrower_to_proto(*id, state, hosted).encode_to_vec()
+        }
         LendingRecord::Report(id, report) => report_to_proto(*id, report).encode_to_vec(),
         LendingRecord::Seat(seat) => proto::SeatRecord {
             qos: seat.grant.qos.as_u8().into(),
@@ -127,7 +132,11 @@ fn group_row_from_proto(record: proto::GroupRecord) -> Result<LendingRecord, Enc
     Ok(LendingRecord::Group(row, topic.transpose()?))
 }
 
-fn member_to_proto(member: &Member, holder: Option<Holder>) -> proto::GroupMemberRecord {
+fn member_to_proto(
+    member: &Member,
+    holder: Option<Holder>,
+    history: &History,
+) -> proto::GroupMemberRecord {
     let seats = member.seats.iter().map(|(group, seat)| proto::Seat {
         grant: Some(grant_to_proto((group, &seat.grant))),
         turn: seat.turn,
@@ -147,6 +156,13 @@ fn member_to_proto(member: &Member, holder: Option<Holder>) -> proto::GroupMembe
         },
         seats: seats.collect(),
         holder: holder.map(holder_to_proto),
+        acknowledged_suspects: history.acknowledged_suspects,
+        suspects: history.suspects.iter().copied().collect(),
+        counted_until_ms: history.counted_until.map(Timestamp::as_millis),
+        has_failed: history.has_failed,
+        has_failed_suspect: history.has_failed_suspect,
+        has_declined: history.has_declined,
+        withdrawn_from: history.withdrawn_from.as_ref().map(|it| it.to_bytes()),
     }
 }
 
@@ -177,9 +193,22 @@ fn member_from_proto(record: proto::GroupMemberRecord) -> Result<LendingRecord, 
             ))
         })?,
     };
+    let withdrawn_from = record
+        .withdrawn_from
+        .map(|it| group_from_proto("GroupMemberRecord.withdrawn_from", it));
+    let history = History {
+        acknowledged_suspects: record.acknowledged_suspects,
+        suspects: record.suspects.into_iter().collect(),
+        counted_until: record.counted_until_ms.map(Timestamp::from_millis),
+        has_failed: record.has_failed,
+        has_failed_suspect: record.has_failed_suspect,
+        has_declined: record.has_declined,
+        withdrawn_from: withdrawn_from.transpose()?,
+    };
     Ok(LendingRecord::Member(
         member,
         record.holder.map(holder_from_proto).transpose()?,
+        history,
     ))
 }
 
@@ -262,7 +291,11 @@ fn job_from_proto(record: proto::JobRecord) -> Result<LendingRecord, EncodingErr
     }))
 }
 
-fn borrower_to_proto(id: MemberId, state: &BorrowerState) -> proto::BorrowerRecord {
+fn borrower_to_proto(
+    id: MemberId,
+    state: &BorrowerState,
+    hosted: &HostedState,
+) -> proto::BorrowerRecord {
     let loans = state
         .loans
         .iter()
@@ -274,6 +307,8 @@ fn borrower_to_proto(id: MemberId, state: &BorrowerState) -> proto::BorrowerReco
         limit: state.limit,
         status: status_to_proto(state.status),
         loans: loans.collect(),
+        turns: hosted.turns.0.into(),
+        overdue: hosted.overdue,
     }
 }
 
@@ -290,5 +325,9 @@ fn borrower_from_proto(record: &proto::BorrowerRecord) -> Result<LendingRecord, 
             .map(|it| (it.position, it.number))
             .collect(),
     };
-    Ok(LendingRecord::Borrower(id, state))
+    let hosted = HostedState {
+        turns: Turns(narrow("BorrowerRecord.turns", record.turns)?),
+        overdue: record.overdue,
+    };
+    Ok(LendingRecord::Borrower(id, state, hosted))
 }

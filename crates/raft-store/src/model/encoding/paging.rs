@@ -98,12 +98,16 @@ pub(super) fn queue_to_proto(queue: &PagedQueue) -> proto::PagedQueue {
         is_overfull: queue.is_overfull,
         kept_bytes: queue.kept_bytes,
         freed: queue.freed,
+        shift: queue.shift,
     }
 }
 
 pub(super) fn queue_from_proto(queue: proto::PagedQueue) -> Result<PagedQueue, EncodingError> {
     if queue.len == 0 || queue.first.checked_add(queue.len).is_none() {
         return Err(invalid("PagedQueue.len", queue.len));
+    }
+    if queue.shift > queue.first {
+        return Err(invalid("PagedQueue.shift", queue.shift));
     }
     Ok(PagedQueue {
         id: queue.id,
@@ -115,6 +119,7 @@ pub(super) fn queue_from_proto(queue: proto::PagedQueue) -> Result<PagedQueue, E
         is_overfull: queue.is_overfull,
         kept_bytes: queue.kept_bytes,
         freed: queue.freed,
+        shift: queue.shift,
     })
 }
 
@@ -145,6 +150,7 @@ pub(super) fn fan_out_to_proto(fan_out: &FanOut) -> proto::FanOutRecord {
         retain: fan_out.retain,
         retained_version: fan_out.retained_version,
         rejected: fan_out.rejected,
+        is_job: fan_out.is_job,
     }
 }
 
@@ -157,6 +163,7 @@ pub(super) fn fan_out_from_proto(fan_out: proto::FanOutRecord) -> Result<FanOut,
         retain: fan_out.retain,
         retained_version: fan_out.retained_version,
         rejected: fan_out.rejected,
+        is_job: fan_out.is_job,
     })
 }
 

@@ -7,7 +7,7 @@ use crate::machine::group_queue_id;
 use crate::machine::tests::*;
 use crate::model::command::Refusal;
 use crate::model::encoding::decode_key;
-use crate::model::lending::{GroupCommand, Joiner, LendingKey};
+use crate::model::lending::{Declaration, GroupCommand, Joiner, LendingKey};
 use crate::model::paging::QueueLimits;
 use crate::model::state::StateKey;
 
@@ -294,4 +294,108 @@ fn a_migrated_group_keeps_the_room_of_its_members_until_it_has_drained() {
         }
         assert_eq!(publish(&mut world, 30), 10);
     }
+}
+
+fn current(entry_work: u32) -> World {
+    let mut world = World::new(entry_work);
+    for shard in 0..2 {
+        world.apply(shard, &Command::RaiseVersion { version: 9 });
+    }
+    world.run_leaders();
+    world
+}
+
+#[test]
+fn jobs_take_turns_with_the_queue_of_a_member_that_acknowledges() {
+    for worker in [0, 2] {
+        let mut world = current(1_000);
+        join(&mut world, worker, 1);
+        (0..20).for_each(|_| world.publish_own(worker));
+        publish(&mut world, 3);
+        assert_eq!(world.workers[worker].unacknowledged.len(), 1);
+        let mut order = Vec::new();
+        while let Some(&(_, job)) = world.workers[worker].unacknowledged.front() {
+            order.push(job);
+            world.acknowledge(worker, 1);
+            world.run_leaders();
+            world.shards[worker / 2].1.restart();
+        }
+        assert_eq!(
+            order,
+            Vec::from_iter([0, 1, 20, 2, 21, 3, 22].into_iter().chain(4..20))
+        );
+    }
+}
+
+#[test]
+fn a_burst_from_another_shard_fills_the_free_windows_before_the_queue() {
+    let mut world = current(1_000);
+    world.declare(1, 0);
+    join(&mut world, 4, 20);
+    (0..22).for_each(|_| assert!(world.try_publish(Qos::ExactlyOnce, false, 1)));
+    world.run_leaders();
+    assert_eq!((world.backlog(), world.dropped.len()), (21, 1));
+}
+
+#[test]
+fn returned_jobs_count_toward_the_disk_share() {
+    let mut world = current(1_000);
+    world.declare(100, 0);
+    join(&mut world, 4, 50);
+    publish(&mut world, 50);
+    leave(&mut world, 4);
+    world.apply(
+        0,
+        &Command::SetQueueLimits(QueueLimits {
+            disk_share_bytes: Some(50),
+            ..LIMITS
+        }),
+    );
+    assert_eq!(publish(&mut world, 1), 0);
+}
+
+#[test]
+fn a_job_whose_grace_has_ended_returns_when_its_member_reconnects() {
+    let mut world = current(1_000);
+    join(&mut world, 2, 1);
+    publish(&mut world, 1);
+    join(&mut world, 4, 1);
+    world.outlast_grace();
+    world.shards[1].1.restart();
+    world.run_leaders();
+    assert!(world.workers[4].unacknowledged.is_empty());
+    world.connect(2, false, 1);
+    world.run_leaders();
+    assert_eq!(
+        [2, 4].map(|it| world.workers[it].unacknowledged.len()),
+        [0, 1]
+    );
+}
+
+#[test]
+fn steps_queue_one_body_for_many_groups() {
+    let mut world = current(20);
+    for number in 0..100 {
+        let declaration = Declaration {
+            messages_max: 9,
+            bytes_max: 999,
+            dead_letters: None,
+        };
+        world.order(
+            0,
+            GroupCommand::Declare(
+                Arc::new(filter(&format!("$share/{number}/t"))),
+                Some(declaration),
+            ),
+        );
+    }
+    world.try_publish(Qos::AtLeastOnce, false, 0);
+    world.apply(0, &Command::Step);
+    assert!((1..=10).contains(&world.backlog()));
+    world.shards[0].1.restart();
+    world.run_leaders();
+    world.shards[0].1.restart();
+    let keys = world.shards[0].1.rows.keys();
+    let bodies = keys.filter(|it| matches!(decode_key(it), Ok(StateKey::Body(_))));
+    assert_eq!((world.backlog(), bodies.count()), (100, 1));
 }

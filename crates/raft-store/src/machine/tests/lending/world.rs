@@ -7,11 +7,12 @@ use session::{Body, DropCause, QueueOverflow, Resend};
 
 use crate::machine::tests::random_steps::by_reference;
 use crate::machine::tests::*;
-use crate::machine::{BodyLookup, group_queue_id};
+use crate::machine::{BodyLookup, Debtor, group_queue_id};
 use crate::model::command::{
     ImportSession, MoveShared, PublishShared, Recover, TakeOutbox, Targets,
 };
-use crate::model::lending::{Declaration, GroupCommand, Joiner, SentLoan};
+use crate::model::feature::Feature;
+use crate::model::lending::{Declaration, GroupCommand, Joiner, LoanBody, SentLoan, every_group};
 use crate::model::paging::QueueLimits;
 
 /// Workers 0 and 1 are hosted in shard 0, and 2 and 3 in shard 1. The others borrow in their connections.
@@ -52,6 +53,8 @@ pub(super) struct World {
     pub(super) workers: [Worker; WORKERS],
     /// The QoS of each job, and whether it expires. Its payload is its index.
     jobs: Vec<(Qos, bool)>,
+    /// The entries of `jobs` that are messages for an ordinary subscription.
+    own: BTreeSet<usize>,
     pub(super) finished: BTreeSet<usize>,
     pub(super) dropped: Vec<DropCause>,
     /// The worker, session and position to which each QoS 2 job was sent.
@@ -86,6 +89,7 @@ impl World {
             shards: [SHARD, OTHER].map(|shard| (replica(shard), replica(shard))),
             workers: Default::default(),
             jobs: Vec::new(),
+            own: BTreeSet::new(),
             finished: BTreeSet::new(),
             dropped: Vec::new(),
             recipients: BTreeMap::new(),
@@ -303,10 +307,15 @@ impl World {
 
     /// Returns whether a queue has taken the job.
     pub(super) fn try_publish(&mut self, qos: Qos, expires: bool, shard: usize) -> bool {
+        let zero = self.machine(0);
+        let is_for_all = zero.has(Feature::JobRules)
+            && self.machine(1).is_lending()
+            && zero.awaited().next().is_none();
+        let group = every_group().filter(|_| is_for_all).unwrap_or_else(group);
         let publish = PublishShared {
             client_id: client("p"),
             epoch: None,
-            filter: TopicFilter::clone(&group()),
+            filter: TopicFilter::clone(&group),
             message: message("t", &self.jobs.len().to_string(), qos),
             expires_in_ms: expires.then_some(2_000),
         };
@@ -317,6 +326,38 @@ impl World {
                 rejected: false,
             };
         self.jobs.pop_if(|_| !is_taken).is_none()
+    }
+
+    /// Publishes a message for the ordinary subscription of a hosted worker, if the worker is connected.
+    pub(super) fn publish_own(&mut self, worker: usize) {
+        let Some(((epoch, _), shard)) = self.workers[worker].connection.zip(shard_of(worker))
+        else {
+            return;
+        };
+        let (client_id, topic) = (name(worker), format!("own/{worker}"));
+        let filters = vec![(filter(&topic), Self::subscription().1)];
+        self.apply(
+            shard,
+            &Command::Subscribe(command::Subscribe {
+                client_id: client_id.clone(),
+                epoch,
+                filters,
+                reads_retained: false,
+            }),
+        );
+        // At QoS 2, the checks require that it keeps its position, and ends only with its session.
+        let message = message(&topic, &self.jobs.len().to_string(), Qos::ExactlyOnce);
+        self.own.insert(self.jobs.len());
+        self.jobs.push((Qos::ExactlyOnce, false));
+        self.apply(
+            shard,
+            &Command::Publish(command::Publish {
+                client_id,
+                epoch,
+                message,
+                retained_version: None,
+            }),
+        );
     }
 
     /// Some publishers have outdated routes.
@@ -501,7 +542,10 @@ impl World {
     }
 
     pub(super) fn decline(&mut self, worker: usize) {
-        if let Some((id, job)) = self.workers[worker].unacknowledged.pop_back() {
+        if let Some((id, job)) = self.workers[worker]
+            .unacknowledged
+            .pop_back_if(|(_, job)| !self.own.contains(job))
+        {
             self.recipients.remove(&job);
             let (qos, keep_s) = (self.jobs[job].0, 1_000_000);
             let keep = std::time::Duration::from_secs(keep_s.into());
@@ -564,10 +608,12 @@ impl World {
                     number: loan.number,
                     group: loan.group,
                     qos: loan.job.qos,
-                    message: stored.message.clone(),
-                    expires_in_ms: stored
-                        .expires_at
-                        .map(|at| at.as_millis().saturating_sub(self.shards[0].0.now_ms)),
+                    body: LoanBody::Carried(
+                        Box::new(stored.message.clone()),
+                        stored
+                            .expires_at
+                            .map(|at| at.as_millis().saturating_sub(self.shards[0].0.now_ms)),
+                    ),
                 });
             }
         }
@@ -609,7 +655,10 @@ impl World {
 
     pub(super) fn outlast_grace(&mut self) {
         for shard in 0..2 {
-            for (client_id, epoch) in self.machine(shard).offline_borrowers() {
+            for Debtor {
+                client_id, epoch, ..
+            } in self.machine(shard).hosted_debtors()
+            {
                 for group in self.machine(shard).returnable_groups(&client_id) {
                     self.order(
                         shard,

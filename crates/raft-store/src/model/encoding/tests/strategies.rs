@@ -978,6 +978,7 @@ fn paged_queue() -> impl Strategy<Value = PagedQueue> {
             is_overfull: id % 2 == 1,
             kept_bytes: bytes / 2,
             freed: len / 2,
+            shift: first / 2,
         },
     )
 }
@@ -1045,6 +1046,7 @@ fn paging_row() -> BoxedStrategy<(StateKey, StateRecord)> {
                 retain,
                 retained_version,
                 rejected,
+                is_job: body % 2 == 0,
             },
         );
     let pass = (1..=u32::MAX, client_id()).prop_map(|(messages, after)| Pass { messages, after });

@@ -8,11 +8,13 @@ use session::group::{
     BorrowerState, Death, Entry, Focus, Grant, Group, GroupRow, Job, Member, MemberId, Outcome,
     Phase, Policy, Report, Seat, Status,
 };
+use session::internal::{History, Turns};
 
 use super::*;
 use crate::model::command::Targets;
 use crate::model::lending::{
-    Declaration, GroupCommand, Joiner, LendingKey, LendingRecord, LendingStatus, SentLoan,
+    Declaration, GroupCommand, HostedState, Joiner, LendingKey, LendingRecord, LendingStatus,
+    LoanBody, SentLoan,
 };
 
 fn group() -> impl Strategy<Value = Group> {
@@ -76,6 +78,31 @@ fn report() -> BoxedStrategy<Report> {
         .boxed()
 }
 
+fn hosted_state() -> impl Strategy<Value = HostedState> {
+    any::<(u16, Option<u64>)>().prop_map(|(turns, overdue)| HostedState {
+        turns: Turns(turns),
+        overdue,
+    })
+}
+
+fn history() -> impl Strategy<Value = History> {
+    (
+        any::<(u32, [u64; 2], Option<u64>, [bool; 3])>(),
+        option::of(group()),
+    )
+        .prop_map(
+            |((count, suspects, until, flags), withdrawn_from)| History {
+                acknowledged_suspects: count,
+                suspects: suspects.into(),
+                counted_until: until.map(Timestamp::from_millis),
+                has_failed: flags[0],
+                has_failed_suspect: flags[1],
+                has_declined: flags[2],
+                withdrawn_from,
+            },
+        )
+}
+
 fn loan() -> impl Strategy<Value = SentLoan> {
     (
         client_id(),
@@ -94,8 +121,11 @@ fn loan() -> impl Strategy<Value = SentLoan> {
                     number,
                     group,
                     qos,
-                    message,
-                    expires_in_ms,
+                    body: if number % 4 == 0 {
+                        LoanBody::SameAs((generation % 9).try_into().unwrap())
+                    } else {
+                        LoanBody::Carried(Box::new(message), expires_in_ms)
+                    },
                 }
             },
         )
@@ -136,6 +166,7 @@ pub(super) fn command() -> BoxedStrategy<GroupCommand> {
             }
         ),
         any::<u64>().prop_map(GroupCommand::ReportsTaken),
+        client_id().prop_map(GroupCommand::WithdrawDeclines),
         vec(loan(), 0..3).prop_map(GroupCommand::Borrow),
         (client_id(), epoch(), any::<bool>()).prop_map(|(client_id, epoch, is_stalled)| {
             GroupCommand::SetStalled {
@@ -282,15 +313,17 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
             LendingKey::Group(group),
             LendingRecord::Group(row, topic)
         )),
-        (member_id(), member(), option::of(holder())).prop_map(|(id, it, holder)| (
-            LendingKey::Member(id),
-            LendingRecord::Member(it, holder)
-        )),
+        (member_id(), member(), option::of(holder()), history()).prop_map(
+            |(id, it, holder, history)| (
+                LendingKey::Member(id),
+                LendingRecord::Member(it, holder, history)
+            )
+        ),
         (group(), any::<u64>(), entry())
             .prop_map(|(group, at, it)| (LendingKey::Job(group, at), LendingRecord::Job(it))),
-        (client_id(), member_id(), borrower).prop_map(|(client, id, it)| (
+        (client_id(), member_id(), borrower, hosted_state()).prop_map(|(client, id, it, state)| (
             LendingKey::Borrower(client),
-            LendingRecord::Borrower(id, it)
+            LendingRecord::Borrower(id, it, state)
         )),
         (member_id(), member()).prop_filter_map("it has no seat", |(id, mut member)| {
             let (group, seat) = member.seats.pop_first()?;

@@ -1,0 +1,143 @@
+//! Jobs that a member cannot take, because of an access rule or its Maximum Packet Size.
+//!
+//! A decline stands until its member reports new subscriptions, new rights or a new connection. The job
+//! waits for the other members meanwhile, offline ones included, and ends once all have declined it.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::time::Duration;
+
+use codec::Qos;
+
+use super::lender::{Lender, Loss, Step};
+use super::protocol::{Group, MemberId};
+use super::rows::{Death, Phase};
+
+impl Lender {
+    /// Returns a job that a member has declined. `keep` is how long it stays if all members decline it.
+    pub(super) fn decline(
+        &mut self,
+        group: &Group,
+        position: u64,
+        (id, keep): (MemberId, Duration),
+        step: &mut Step<'_>,
+    ) {
+        let Some(entry) = self.entry(group, position) else {
+            return;
+        };
+        let kept_until = entry.kept_until.max(Some(step.now.plus(keep)));
+        let is_kept = kept_until > Some(step.now);
+        let mut decliners = entry.decliners.clone();
+        decliners.insert(id);
+        decliners.retain(|it| self.grant(*it, group).is_some());
+        let is_unwanted = self.are_all_members(group, &decliners);
+        self.change_history(id, step.out, |history| history.has_declined = true);
+        self.change_entry(group, position, step, |entry| {
+            (entry.phase, entry.decliners, entry.kept_until) =
+                (Phase::Ready, decliners, kept_until);
+            if is_unwanted && is_kept {
+                entry.review_at = kept_until;
+            }
+        });
+        if is_unwanted && !is_kept && !self.is_dead_letter(group, position, step) {
+            self.end_declined(group, position, step);
+        }
+    }
+
+    /// Makes a dead letter of a job that no member takes, or drops the job.
+    pub(super) fn end_declined(&mut self, group: &Group, position: u64, step: &mut Step<'_>) {
+        if self
+            .group(group)
+            .is_some_and(|it| it.policy.deliveries_max.is_some())
+        {
+            self.change_entry(group, position, step, |it| {
+                it.phase = Phase::Dead(Death::Declined)
+            });
+        } else {
+            self.finish(group, position, Some(Loss::Declined), step);
+        }
+    }
+
+    /// Returns whether these decliners include every member that could ever take a job of a group.
+    fn are_all_members(&self, group: &Group, decliners: &BTreeSet<MemberId>) -> bool {
+        let mut has_member = false;
+        for (id, member, _) in self.members_of(group) {
+            let Some(grant) = self.grant(id, group) else {
+                continue;
+            };
+            let has_declined = if id.is_hosted && grant.qos == Qos::AtMostOnce {
+                // The session's connection borrows for this subscription, as a member of its own.
+                let mut others = decliners.iter().filter_map(|it| self.member(*it));
+                others.any(|it| it.client_id == member.client_id)
+            } else if grant.is_suspended {
+                continue;
+            } else {
+                let withdrawn_from = self.history(id).and_then(|it| it.withdrawn_from.as_ref());
+                decliners.contains(&id) && withdrawn_from.is_none_or(|first| first > group)
+            };
+            if !has_declined {
+                return false;
+            }
+            has_member = true;
+        }
+        has_member
+    }
+
+    /// Follows the departure of a member. If jobs have waited for that member alone, one of the others is
+    /// asked again, and its new declines end them.
+    pub(super) fn review_declines(&mut self, group: &Group, step: &mut Step<'_>) {
+        let Some(state) = self.groups.get(group) else {
+            return;
+        };
+        if !state
+            .entries
+            .classes
+            .decliners()
+            .any(|it| self.are_all_members(group, it))
+        {
+            return;
+        }
+        let is_served = |id: &MemberId| self.grant(*id, group).is_some_and(|it| !it.is_suspended);
+        let asked = state
+            .roster
+            .active()
+            .next()
+            .or_else(|| state.roster.members().find(is_served));
+        if let Some(id) = asked {
+            self.withdraw_declines(id, step);
+        }
+    }
+
+    /// Makes all declines of a member void. [`Self::lend`] removes them within its budget.
+    pub(super) fn withdraw_declines(&mut self, id: MemberId, step: &mut Step<'_>) {
+        let first = self
+            .member(id)
+            .and_then(|it| it.seats.keys().next().cloned());
+        self.change_history(id, step.out, |history| {
+            (history.has_declined, history.withdrawn_from) = (false, first)
+        });
+    }
+
+    /// Removes one void decline of a member, or continues with its next group.
+    pub(super) fn remove_void_decline(
+        &mut self,
+        id: MemberId,
+        examined: &mut u64,
+        step: &mut Step<'_>,
+    ) {
+        let Some(group) = self.history(id).and_then(|it| it.withdrawn_from.clone()) else {
+            return;
+        };
+        let state = self.groups.get(&group);
+        if let Some(position) = state.and_then(|it| it.entries.classes.declined_by(id, examined)) {
+            self.change_entry(&group, position, step, |entry| {
+                entry.decliners.remove(&id);
+            });
+            return self.wake(&group, step);
+        }
+        let later = (Bound::Excluded(group), Bound::Unbounded);
+        let next = self.member(id).and_then(|it| it.seats.range(later).next());
+        let next = next.map(|(group, _)| Group::clone(group));
+        self.change_history(id, step.out, |history| history.withdrawn_from = next);
+    }
+}

@@ -1,0 +1,182 @@
+//! Finds the job that crashes members, without pausing a member or another job.
+//!
+//! A crash fails every job in the member's window. A job that has failed repeatedly is *suspect*. A member
+//! has one suspect job at a time, beside any number of others, so that the next crash points to one job.
+//! The limit doubles with each suspect job that the member acknowledges.
+
+use std::time::Duration;
+
+use super::history::History;
+use super::lender::{Lender, Step};
+use super::protocol::{Group, MemberId, Outcome};
+use super::rows::{Death, Entry, Phase};
+
+/// A job that has failed this often is suspect.
+const FAILURES_SUSPECT: u32 = 3;
+/// With fewer failures, a job dies only as its member's oldest one. An older job that is not suspect yet
+/// is the likelier cause.
+const FAILURES_CERTAIN: u32 = 10;
+/// How long a suspect job counts toward its member's limit. The member may never acknowledge it.
+const COUNTED_FOR: Duration = Duration::from_secs(10);
+/// The rest after a job was blamed for a failure, which doubles with each failure.
+const REST_MIN: Duration = Duration::from_millis(250);
+const REST_MAX: Duration = Duration::from_secs(300);
+/// In a group with a dead-letter topic, the failures end by themselves.
+const REST_MAX_BEFORE_DEATH: Duration = Duration::from_millis(500);
+
+/// How clearly a failure points to a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Blame {
+    /// The job is not suspect, or the member had several suspect jobs.
+    None,
+    /// The job was the member's only suspect one.
+    Likely,
+    /// The job was also the member's oldest one.
+    Clear,
+}
+
+impl Entry {
+    /// Returns whether the job is suspected of crashing the members that receive it.
+    #[must_use]
+    pub fn is_suspect(&self) -> bool {
+        self.failures >= FAILURES_SUSPECT
+    }
+
+    /// Returns whether the job has failed again since it became suspect.
+    #[must_use]
+    pub fn has_failed_alone(&self) -> bool {
+        self.failures > FAILURES_SUSPECT
+    }
+}
+
+impl History {
+    /// Returns whether the member may borrow another suspect job.
+    #[must_use]
+    pub fn admits_suspect(&self) -> bool {
+        self.suspects.len() < 2_usize.saturating_pow(self.acknowledged_suspects)
+    }
+}
+
+impl Lender {
+    /// Records a new loan in the history of its member.
+    pub(super) fn record_loan(
+        &mut self,
+        id: MemberId,
+        number: u64,
+        is_suspect: bool,
+        step: &mut Step<'_>,
+    ) {
+        if !is_suspect && self.history(id).is_none_or(|it| !it.has_failed) {
+            return;
+        }
+        self.change_history(id, step.out, |history| {
+            (history.has_failed, history.has_failed_suspect) = (false, false);
+            if is_suspect {
+                history.suspects.insert(number);
+                history.counted_until = Some(step.now.plus(COUNTED_FOR));
+            }
+        });
+    }
+
+    /// Returns the blame that a loan would get if it failed now.
+    pub(super) fn blame(&self, id: MemberId, number: u64, is_suspect: bool) -> Blame {
+        let Some(account) = self.accounts.get(&id).filter(|_| is_suspect) else {
+            return Blame::None;
+        };
+        if !self.has_current_rules {
+            // The job was lent alone.
+            return Blame::Clear;
+        }
+        let history = &account.history;
+        if history.has_failed_suspect || history.suspects.iter().any(|it| *it != number) {
+            Blame::None
+        } else if history.has_failed || account.loans.keys().next() != Some(&number) {
+            Blame::Likely
+        } else {
+            Blame::Clear
+        }
+    }
+
+    /// Records the end of a loan in the history of its member.
+    pub(super) fn record_outcome(
+        &mut self,
+        id: MemberId,
+        (number, outcome): (u64, Outcome),
+        is_suspect: bool,
+        step: &mut Step<'_>,
+    ) {
+        if !is_suspect && outcome != Outcome::Failed {
+            return;
+        }
+        self.change_suspects(id, step, |history| {
+            history.suspects.remove(&number);
+            match outcome {
+                Outcome::Done => {
+                    history.acknowledged_suspects = history.acknowledged_suspects.saturating_add(1)
+                }
+                Outcome::Failed => {
+                    history.acknowledged_suspects = 0;
+                    history.has_failed = true;
+                    history.has_failed_suspect |= is_suspect;
+                }
+                Outcome::Unsent | Outcome::Declined { .. } => {}
+            }
+        });
+    }
+
+    /// Handles the timer of a member that has kept its suspect jobs for long.
+    pub(super) fn stop_counting_suspects(&mut self, id: MemberId, step: &mut Step<'_>) {
+        self.change_suspects(id, step, |history| history.suspects.clear());
+    }
+
+    /// Changes a member's history, and tells its groups if the member may borrow a suspect job again.
+    fn change_suspects(
+        &mut self,
+        id: MemberId,
+        step: &mut Step<'_>,
+        change: impl FnOnce(&mut History),
+    ) {
+        let mut admits_again = false;
+        self.change_history(id, step.out, |history| {
+            let was_at_limit = !history.admits_suspect();
+            change(history);
+            if history.suspects.is_empty() {
+                history.counted_until = None;
+            }
+            admits_again = was_at_limit && history.admits_suspect();
+        });
+        if admits_again {
+            self.wake_groups_of(id, step);
+        }
+    }
+
+    /// Counts a failure of a job. Only a job that is blamed rests or dies.
+    pub(super) fn fail(&mut self, group: &Group, position: u64, blame: Blame, step: &mut Step<'_>) {
+        let mut deliveries_max = self.group(group).and_then(|it| it.policy.deliveries_max);
+        if blame != Blame::None && self.is_dead_letter(group, position, step) {
+            deliveries_max = None;
+        }
+        let now = step.now;
+        self.change_entry(group, position, step, |entry| {
+            entry.failures = entry.failures.saturating_add(1);
+            let is_certain = blame == Blame::Clear || entry.failures >= FAILURES_CERTAIN;
+            if blame == Blame::None {
+                entry.phase = Phase::Ready;
+            } else if is_certain && deliveries_max.is_some_and(|max| entry.failures >= max.get()) {
+                entry.phase = Phase::Dead(Death::Failures);
+            } else {
+                let factor =
+                    2_u32.saturating_pow(entry.failures.saturating_sub(FAILURES_SUSPECT + 1));
+                let max = deliveries_max.map_or(REST_MAX, |_| REST_MAX_BEFORE_DEATH);
+                entry.review_at = Some(now.plus(REST_MIN.saturating_mul(factor).min(max)));
+                entry.phase = Phase::Resting;
+            }
+        });
+    }
+
+    /// Returns whether a job is a dead letter, which stays queued however it fails.
+    pub(super) fn is_dead_letter(&self, group: &Group, position: u64, step: &mut Step<'_>) -> bool {
+        let entry = self.entry(group, position);
+        self.has_current_rules && entry.is_some_and(|it| step.queues.is_dead_letter(&it.job))
+    }
+}

@@ -1,0 +1,106 @@
+//! Decides which stalled members may be disconnected.
+
+use std::collections::BTreeMap;
+
+use codec::{ClientId, Qos};
+
+use super::lender::Lender;
+use super::members::Account;
+use super::protocol::{Group, MemberId, Status};
+
+/// What the decision needs to know about a group.
+#[derive(Clone, Copy, Default)]
+struct Census {
+    is_kept: bool,
+    /// The members that get loans and are not stalled.
+    working: usize,
+    /// The members that get loans and are stalled.
+    stalled: usize,
+    /// Whether the group outlives the connections of all stalled members.
+    is_lasting: bool,
+}
+
+impl Lender {
+    /// Returns the stalled members whose disconnect would pass jobs to another member, and end no group
+    /// that has jobs. `has_queue` returns whether a group has queued jobs. O(seats and loans).
+    ///
+    /// No stalled member counts as keeping a group alive, so any number of them may be disconnected at once.
+    #[doc(hidden)]
+    pub fn replaceable_members(&self, has_queue: impl Fn(&Group) -> bool) -> Vec<MemberId> {
+        let mut known = BTreeMap::new();
+        let mut census = |group| *known.entry(group).or_insert_with(|| self.census(group));
+        let mut replaceable = Vec::new();
+        for (&id, Account { member, loans, .. }) in &self.accounts {
+            if member.status != Status::Stalled {
+                continue;
+            }
+            let passes_job = loans.values().any(|(group, position)| {
+                let is_counted = self.grant(id, group).is_some_and(|it| !it.is_suspended);
+                let Census {
+                    is_kept,
+                    working,
+                    stalled,
+                    ..
+                } = census(group);
+                let may_return = self
+                    .loan(group, *position)
+                    .is_some_and(|it| it.job.qos == Qos::AtLeastOnce);
+                may_return && (working > 0 || (is_kept && stalled > usize::from(is_counted)))
+            });
+            let mut groups = member
+                .seats
+                .keys()
+                .chain(loans.values().map(|(group, _)| group));
+            let ends_jobs = !id.is_hosted
+                && groups.any(|group| {
+                    let has_jobs = has_queue(group) || self.entries_from(group, 0).next().is_some();
+                    has_jobs && !census(group).is_lasting
+                });
+            if passes_job && !ends_jobs {
+                replaceable.push(id);
+            }
+        }
+        replaceable
+    }
+
+    fn census(&self, group: &Group) -> Census {
+        let is_kept = self.group(group).is_some_and(|it| it.policy.is_kept);
+        let mut census = Census {
+            is_kept,
+            is_lasting: is_kept,
+            ..Census::default()
+        };
+        for (id, member, _) in self.members_of(group) {
+            census.is_lasting |= id.is_hosted || member.status == Status::Connected;
+            if self.grant(id, group).is_some_and(|it| !it.is_suspended) {
+                census.working += usize::from(member.status == Status::Connected);
+                census.stalled += usize::from(member.status == Status::Stalled);
+            }
+        }
+        census
+    }
+
+    /// Returns whether a group has a connected member besides a client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_other_member(&self, group: &Group, client_id: &ClientId) -> bool {
+        let Some(state) = self.groups.get(group) else {
+            return false;
+        };
+        let mut members = state.roster.active().filter_map(|id| self.member(id));
+        members.any(|it| it.client_id != *client_id)
+    }
+
+    /// Returns the stalled members and those with loans, each with the groups of its loans, if they have no
+    /// subscription that gets loans. O(members).
+    #[doc(hidden)]
+    pub fn departed_members(
+        &self,
+    ) -> impl Iterator<Item = (MemberId, impl Iterator<Item = &Group>)> {
+        let departed = self.accounts.iter().filter(|(_, it)| {
+            let is_watched = !it.loans.is_empty() || it.member.status == Status::Stalled;
+            is_watched && it.member.seats.values().all(|seat| seat.grant.is_suspended)
+        });
+        departed.map(|(id, it)| (*id, it.loans.values().map(|(group, _)| group)))
+    }
+}

@@ -1,0 +1,148 @@
+//! Workers that hang, crash, fall behind or cannot take a job lose and delay no other job.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use codec::{ProtocolVersion, Qos};
+use serde_json::Value;
+use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until};
+
+use super::shared::{IN_TIME, connect, expect_publishes, good_member, member, session};
+use crate::cli::commands::{ask, ask_json};
+use crate::harness::scene::{payloads, publish_all, publisher, sharded};
+
+const V5: ProtocolVersion = ProtocolVersion::V5;
+const GROUP: &str = "$share/group/jobs";
+
+async fn start(name: &'static str) -> Cluster {
+    let limits = "[mqtt]\nshared_ack_timeout = \"3s\"\nshared_grace = \"2s\"";
+    Cluster::start(
+        name,
+        ClusterOptions {
+            limits,
+            ..sharded()
+        },
+    )
+    .await
+}
+
+async fn group(cluster: &Cluster) -> Value {
+    ask_json(cluster.admin(1), &["groups", "show", GROUP]).await["groups"][0].clone()
+}
+
+async fn publish(cluster: &Cluster, topic: &str, payloads: &[String]) {
+    let mut source = publisher(cluster, 1, "source", V5).await;
+    publish_all(&mut source, Qos::AtLeastOnce, topic, payloads).await;
+}
+
+/// Starts a healthy worker, and waits until it has this many jobs.
+async fn expect_jobs(cluster: &Cluster, count: usize) {
+    let worker = good_member(cluster, &[3], session(false, "healthy", V5), "jobs").await;
+    wait_until("the jobs have arrived", IN_TIME, async || {
+        worker.log().messages.len() >= count
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn workers_that_hang_together_keep_their_undeclared_group() {
+    let cluster = start("workers_that_hang_together_keep_their_undeclared_group").await;
+    let mut hung = Vec::new();
+    for node in cluster.ids() {
+        let options = session(false, &format!("hung-{node}"), V5).receive_maximum(2);
+        hung.push(member(&cluster, node, &options, "jobs").await);
+    }
+    publish(&cluster, "jobs", &payloads("n", 0..100)).await;
+    let_pass(Duration::from_secs(7)).await;
+    assert_eq!(group(&cluster).await["messages"], 100);
+    expect_jobs(&cluster, 100).await;
+}
+
+#[tokio::test]
+async fn a_worker_that_unsubscribes_and_hangs_is_listed_and_times_out() {
+    let cluster = start("a_worker_that_unsubscribes_and_hangs_is_listed_and_times_out").await;
+    let mut hung = member(&cluster, 2, &session(false, "hung", V5), "jobs").await;
+    publish(&cluster, "jobs", &payloads("n", 0..3)).await;
+    expect_publishes(&mut hung, 3).await;
+    hung.send_unsubscribe(GROUP).await;
+    wait_until("it is listed as stalled", IN_TIME, async || {
+        group(&cluster).await["members"][0]["state"] == "stalled"
+    })
+    .await;
+    expect_jobs(&cluster, 3).await;
+}
+
+#[tokio::test]
+async fn a_member_that_always_returns_at_once_does_not_keep_its_job() {
+    let cluster = start("a_member_that_always_returns_at_once_does_not_keep_its_job").await;
+    let options = session(true, "crasher", V5);
+    let mut crasher = member(&cluster, 2, &options, "jobs").await;
+    publish(&cluster, "jobs", &payloads("n", 0..1)).await;
+    crasher.expect_publish().await;
+    let healthy = good_member(&cluster, &[3], session(false, "healthy", V5), "jobs").await;
+    wait_until("the job has moved", IN_TIME, async || {
+        crasher = connect(&cluster, 2, &options).await;
+        !healthy.log().messages.is_empty()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_that_is_too_large_waits_for_an_offline_member_at_every_qos() {
+    let cluster = start("a_job_that_is_too_large_waits_for_an_offline_member_at_every_qos").await;
+    let large = session(true, "large", V5);
+    member(&cluster, 3, &large, "jobs").await.disconnect().await;
+    for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
+        let options = ConnectOptions {
+            packet_bytes_max: NonZeroU32::new(500),
+            ..session(false, "small", V5)
+        };
+        let mut small = connect(&cluster, 2, &options).await;
+        small.subscribe(GROUP, qos).await;
+        publish(
+            &cluster,
+            "jobs",
+            &[format!("{qos:?}").repeat(100), "small".to_owned()],
+        )
+        .await;
+        assert_eq!(small.take_message().await.payload, "small");
+        small.disconnect().await;
+    }
+    let mut large = connect(&cluster, 3, &large).await;
+    for _ in 0..3 {
+        assert!(large.take_message().await.payload.len() > 500);
+    }
+}
+
+#[tokio::test]
+async fn jobs_pass_the_ordinary_backlog_of_their_member() {
+    let cluster = start("jobs_pass_the_ordinary_backlog_of_their_member").await;
+    for is_persistent in [false, true] {
+        let options = session(is_persistent, "backend", V5).receive_maximum(1);
+        let mut backend = member(&cluster, 2, &options, "jobs").await;
+        backend.subscribe("own", Qos::AtLeastOnce).await;
+        let own = payloads("own", 0..200);
+        publish(&cluster, "own", &own).await;
+        publish(&cluster, "jobs", &["job".to_owned()]).await;
+        let mut received = Vec::new();
+        while received.len() <= own.len() {
+            received.push(backend.take_message().await.payload);
+            if !received.iter().any(|it| it == "job") {
+                let_pass(Duration::from_millis(100)).await;
+            }
+        }
+        assert_eq!(received.last(), own.last());
+        received.retain(|it| it != "job");
+        assert_eq!(received, own);
+        backend.disconnect().await;
+    }
+}
+
+#[tokio::test]
+async fn removing_a_group_without_members_reports_what_it_drops() {
+    let cluster = start("removing_a_group_without_members_reports_what_it_drops").await;
+    ask(cluster.admin(1), &["groups", "declare", GROUP]).await;
+    publish(&cluster, "jobs", &payloads("n", 0..57)).await;
+    let text = ask(cluster.admin(1), &["groups", "remove", GROUP]).await;
+    assert!(text.contains("57 messages dropped"), "{text}");
+}
