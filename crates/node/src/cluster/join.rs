@@ -187,8 +187,7 @@ impl JoinCheck<'_> {
         }
         Some(format!(
             "a release before 0.2.0 is running on {}, which allows no rolling upgrade to this release. \
-             Stop and upgrade all nodes, or upgrade to 0.2.0 and finalize that first. This node has \
-             changed nothing, and can be rolled back",
+             Stop and upgrade all nodes. This node has changed nothing, and can be rolled back",
             listed(unsupported)
         ))
     }

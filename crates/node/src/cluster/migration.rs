@@ -72,9 +72,9 @@ pub(crate) fn obstacle(broker: &Broker) -> Option<String> {
         return None;
     }
     Some(format!(
-        "an earlier release is running on {}, below cluster version {SERVING_VERSION_MIN}. If it is 0.2.0, \
-         run `holdfast upgrade finalize` there. Otherwise, stop and upgrade all nodes. This node can \
-         still be rolled back",
+        "an earlier release is running on {}, below cluster version {SERVING_VERSION_MIN}. Stop and upgrade all \
+         nodes. Run `holdfast upgrade finalize` on 0.2.0 instead only if no shared subscription has a \
+         backlog, because its migration can lose those messages. This node can still be rolled back",
         listed(&outdated)
     ))
 }

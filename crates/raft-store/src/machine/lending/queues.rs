@@ -219,9 +219,10 @@ impl Machine {
             share: None,
         };
         self.lend_earlier_jobs(group, effects);
-        let is_empty =
-            self.queue_len(&client_id) == 0 && self.lending.lender.extent(group).waiting == 0;
-        if is_empty {
+        let extent = self.lending.lender.extent(group);
+        let is_empty = self.queue_len(&client_id) == 0 && extent.waiting == 0;
+        // A migrated group has not drained while jobs that may return are lent.
+        if is_empty && extent.lent == 0 {
             self.set_extra_queues(&client_id, 0);
         }
         // As in a session, limits do not apply to a message that a free window takes at once.

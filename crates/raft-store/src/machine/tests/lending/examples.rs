@@ -286,7 +286,11 @@ fn a_migrated_group_keeps_the_room_of_its_members_until_it_has_drained() {
         }
         world.run_leaders();
         world.shards[0].1.restart();
-        assert_eq!(publish(&mut world, 30), room - 8);
+        // The queue is empty while a worker has all jobs, which then return.
+        join(&mut world, KINDS[2], 100);
+        assert_eq!(publish(&mut world, 1), 1);
+        leave(&mut world, KINDS[2]);
+        assert_eq!(publish(&mut world, 30), room - 9);
         world.drain();
         assert_eq!(world.finished.len(), room);
         for worker in 0..world.workers.len() {
