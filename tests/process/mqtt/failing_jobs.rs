@@ -146,3 +146,32 @@ async fn removing_a_group_without_members_reports_what_it_drops() {
     let text = ask(cluster.admin(1), &["groups", "remove", GROUP]).await;
     assert!(text.contains("57 messages dropped"), "{text}");
 }
+
+#[tokio::test]
+async fn the_only_member_of_a_group_times_out_only_if_its_session_lasts() {
+    let cluster = start("the_only_member_of_a_group_times_out_only_if_its_session_lasts").await;
+    let mut hung = Vec::new();
+    for session_expiry_interval_s in [3_599, 3_600] {
+        let name = format!("hung-{session_expiry_interval_s}");
+        let options = ConnectOptions {
+            session_expiry_interval_s,
+            ..session(true, &name, V5).receive_maximum(1)
+        };
+        let mut worker = member(&cluster, 2, &options, "jobs").await;
+        worker
+            .subscribe(&format!("$share/{name}/own"), Qos::AtLeastOnce)
+            .await;
+        hung.push(worker);
+    }
+    publish(&cluster, "jobs", &payloads("n", 0..2)).await;
+    for worker in &mut hung {
+        worker.expect_publish().await;
+    }
+    publish(&cluster, "own", &payloads("own", 0..2)).await;
+    expect_jobs(&cluster, 1).await;
+    let first = group(&cluster).await["members"][0].clone();
+    assert!(
+        first["client_id"] == "hung-3599" && first["state"] == "stalled",
+        "{first}"
+    );
+}

@@ -31,10 +31,18 @@ impl Lender {
         decliners.insert(id);
         decliners.retain(|it| self.grant(*it, group).is_some());
         let is_unwanted = self.are_all_members(group, &decliners);
+        let has_owner = self
+            .groups
+            .get(group)
+            .is_some_and(|it| it.roster.active().any(|id| !decliners.contains(&id)));
         self.change_history(id, step.out, |history| history.has_declined = true);
         self.change_entry(group, position, step, |entry| {
             (entry.phase, entry.decliners, entry.kept_until) =
                 (Phase::Ready, decliners, kept_until);
+            if !has_owner {
+                // With its key, the job would use up the lookahead of a sticky group while it waits.
+                entry.job.key = None;
+            }
             if is_unwanted && is_kept {
                 entry.review_at = kept_until;
             }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use codec::Timestamp;
 
 use super::classes::Classes;
+use super::history::History;
 use super::lender::{Extent, Lender, Loss, Output, Step};
 use super::members::Roster;
 use super::owners::{LOOKAHEAD, Owners};
@@ -118,18 +119,22 @@ impl Entries {
     pub(super) fn first_for(
         &self,
         member: MemberId,
-        admits_suspect: bool,
+        history: &History,
         roster: &Roster,
         examined: &mut u64,
     ) -> Option<u64> {
+        let admits_suspect = history.admits_suspect();
         let open = self.classes.first_for(member, admits_suspect, examined);
-        // The later jobs of a key wait with its suspect one, so that they keep their order.
+        // The later jobs of a key wait with its suspect one, so that they keep their order, but not for a
+        // member that may never acknowledge the suspect job that it has.
         let mut waiting_keys = BTreeSet::new();
         for position in self.keyed.of(member) {
             *examined = examined.saturating_add(1);
             let entry = self.get(position)?;
             if entry.is_suspect() && !admits_suspect {
-                waiting_keys.insert(entry.job.key);
+                if !history.has_kept_suspect {
+                    waiting_keys.insert(entry.job.key);
+                }
             } else if !waiting_keys.contains(&entry.job.key)
                 && self.is_free_for(member, entry, roster)
             {

@@ -13,9 +13,9 @@ use super::rows::{Death, Entry, Phase};
 
 /// A job that has failed this often is suspect.
 const FAILURES_SUSPECT: u32 = 3;
-/// With fewer failures, a job dies only as its member's oldest one. An older job that is not suspect yet
-/// is the likelier cause.
-const FAILURES_CERTAIN: u32 = 10;
+/// With fewer failures, a job dies only if its member had no other job. One that is not suspect yet may
+/// have caused the failure.
+const FAILURES_CERTAIN: u32 = 20;
 /// How long a suspect job counts toward its member's limit. The member may never acknowledge it.
 const COUNTED_FOR: Duration = Duration::from_secs(10);
 /// The rest after a job was blamed for a failure, which doubles with each failure.
@@ -31,7 +31,7 @@ pub(super) enum Blame {
     None,
     /// The job was the member's only suspect one.
     Likely,
-    /// The job was also the member's oldest one.
+    /// The member had no other job.
     Clear,
 }
 
@@ -90,7 +90,7 @@ impl Lender {
         let history = &account.history;
         if history.has_failed_suspect || history.suspects.iter().any(|it| *it != number) {
             Blame::None
-        } else if history.has_failed || account.loans.keys().next() != Some(&number) {
+        } else if history.has_failed || account.loans.len() > 1 {
             Blame::Likely
         } else {
             Blame::Clear
@@ -116,6 +116,7 @@ impl Lender {
                 }
                 Outcome::Failed => {
                     history.acknowledged_suspects = 0;
+                    history.has_kept_suspect = false;
                     history.has_failed = true;
                     history.has_failed_suspect |= is_suspect;
                 }
@@ -126,7 +127,10 @@ impl Lender {
 
     /// Handles the timer of a member that has kept its suspect jobs for long.
     pub(super) fn stop_counting_suspects(&mut self, id: MemberId, step: &mut Step<'_>) {
-        self.change_suspects(id, step, |history| history.suspects.clear());
+        self.change_suspects(id, step, |history| {
+            history.suspects.clear();
+            history.has_kept_suspect = true;
+        });
     }
 
     /// Changes a member's history, and tells its groups if the member may borrow a suspect job again.

@@ -17,6 +17,8 @@ pub struct History {
     pub suspects: BTreeSet<u64>,
     /// When those loans stop counting.
     pub counted_until: Option<Timestamp>,
+    /// Whether that time has passed once since the member's last failure.
+    pub has_kept_suspect: bool,
     /// Whether any job has failed since the member's last loan. The failures of one crash may arrive
     /// in several reports.
     pub has_failed: bool,

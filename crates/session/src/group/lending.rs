@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use codec::{Qos, Timestamp};
 
-use super::history::History;
 use super::lender::{Lender, Loss, Output, Queues, Step};
 use super::owners::LOOKAHEAD;
 use super::protocol::{Group, MemberId, Outcome};
@@ -161,10 +160,10 @@ impl Lender {
                 return Some((member, None));
             }
             let position = if self.has_current_rules {
-                let admits_suspect = self.history(member).is_some_and(History::admits_suspect);
+                let history = self.history(member)?;
                 state
                     .entries
-                    .first_for(member, admits_suspect, &state.roster, examined)?
+                    .first_for(member, history, &state.roster, examined)?
             } else {
                 state
                     .entries

@@ -16,19 +16,28 @@ struct Census {
     working: usize,
     /// The members that get loans and are stalled.
     stalled: usize,
-    /// Whether the group outlives the connections of all stalled members.
-    is_lasting: bool,
+    /// Whether jobs would end if the sessions of all stalled members ended.
+    needs_stalled: bool,
 }
 
 impl Lender {
-    /// Returns the stalled members whose disconnect would pass jobs to another member, and end no group
-    /// that has jobs. `has_queue` returns whether a group has queued jobs. O(seats and loans).
+    /// Returns the stalled members whose disconnect would pass jobs to another member, and end no job that
+    /// waits. `has_queue` returns whether a group has queued jobs, and `is_lasting` whether a client's session
+    /// would outlive its connection for long. O(seats and loans).
     ///
-    /// No stalled member counts as keeping a group alive, so any number of them may be disconnected at once.
+    /// No stalled member counts as keeping a job alive, so any number of them may be disconnected at once.
     #[doc(hidden)]
-    pub fn replaceable_members(&self, has_queue: impl Fn(&Group) -> bool) -> Vec<MemberId> {
+    pub fn replaceable_members(
+        &self,
+        has_queue: impl Fn(&Group) -> bool,
+        is_lasting: impl Fn(&ClientId) -> bool,
+    ) -> Vec<MemberId> {
         let mut known = BTreeMap::new();
-        let mut census = |group| *known.entry(group).or_insert_with(|| self.census(group));
+        let mut census = |group| {
+            *known
+                .entry(group)
+                .or_insert_with(|| self.census(group, has_queue(group)))
+        };
         let mut replaceable = Vec::new();
         for (&id, Account { member, loans, .. }) in &self.accounts {
             if member.status != Status::Stalled {
@@ -51,11 +60,8 @@ impl Lender {
                 .seats
                 .keys()
                 .chain(loans.values().map(|(group, _)| group));
-            let ends_jobs = !id.is_hosted
-                && groups.any(|group| {
-                    let has_jobs = has_queue(group) || self.entries_from(group, 0).next().is_some();
-                    has_jobs && !census(group).is_lasting
-                });
+            let ends_jobs =
+                !is_lasting(&member.client_id) && groups.any(|group| census(group).needs_stalled);
             if passes_job && !ends_jobs {
                 replaceable.push(id);
             }
@@ -63,21 +69,28 @@ impl Lender {
         replaceable
     }
 
-    fn census(&self, group: &Group) -> Census {
-        let is_kept = self.group(group).is_some_and(|it| it.policy.is_kept);
-        let mut census = Census {
-            is_kept,
-            is_lasting: is_kept,
-            ..Census::default()
+    fn census(&self, group: &Group, has_queue: bool) -> Census {
+        let Some(state) = self.groups.get(group) else {
+            return Census::default();
         };
-        for (id, member, _) in self.members_of(group) {
-            census.is_lasting |= id.is_hosted || member.status == Status::Connected;
-            if self.grant(id, group).is_some_and(|it| !it.is_suspended) {
-                census.working += usize::from(member.status == Status::Connected);
-                census.stalled += usize::from(member.status == Status::Stalled);
-            }
+        let is_stalled = |id: &MemberId| {
+            self.member(*id)
+                .is_some_and(|it| it.status == Status::Stalled)
+        };
+        let (stalled, working): (Vec<_>, Vec<_>) = state.roster.active().partition(is_stalled);
+        let is_kept = state.row.policy.is_kept;
+        let has_jobs = has_queue || state.entries.positions().next().is_some();
+        let has_job_for_stalled = state.entries.classes.decliners().any(|decliners| {
+            !decliners.is_empty()
+                && working.iter().all(|id| decliners.contains(id))
+                && stalled.iter().any(|id| !decliners.contains(id))
+        });
+        Census {
+            is_kept,
+            working: working.len(),
+            stalled: stalled.len(),
+            needs_stalled: has_job_for_stalled || (has_jobs && !is_kept && working.is_empty()),
         }
-        census
     }
 
     /// Returns whether a group has a connected member besides a client.

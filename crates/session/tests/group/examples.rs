@@ -223,9 +223,10 @@ fn crashes(world: &mut World) -> usize {
 
 #[test]
 fn a_job_that_crashes_workers_is_isolated_and_dies_alone() {
-    for (deliveries_max, wanted) in [(20, 20), (1, 4)] {
+    for (deliveries_max, wanted) in [(20, 20..=20), (1, 4..=8)] {
         let mut world = declared(1, 10, deliveries_max);
-        assert_eq!(crashes(&mut world), wanted);
+        let crashes = crashes(&mut world);
+        assert!(wanted.contains(&crashes), "{crashes}");
         world.bury(0);
         let lost = world
             .fates

@@ -50,8 +50,8 @@ fn a_suspect_job_that_is_kept_for_long_stops_counting() {
 
 #[test]
 fn suspect_jobs_that_fail_together_do_not_die() {
-    let mut world = with_suspects(40, plain);
-    for _ in 0..12 {
+    let mut world = with_suspects(60, plain);
+    for _ in 0..45 {
         acknowledge_batch(&mut world);
         world.restart(0, 0);
     }
@@ -59,15 +59,15 @@ fn suspect_jobs_that_fail_together_do_not_die() {
 }
 
 #[test]
-fn a_suspect_job_behind_an_older_loan_dies_only_after_ten_failures() {
+fn a_suspect_job_beside_other_jobs_dies_only_after_twenty_failures() {
     let mut world = declared(1, 2, 1);
     publish(&mut world, 1, plain);
-    for failures in 1..=10 {
+    for failures in 1..=20 {
         world.end(0);
         world.carry_all();
         assert_eq!(
             world.lender.dead(&group(0)).count(),
-            usize::from(failures == 10)
+            usize::from(failures == 20)
         );
         world.pass(1_000);
         world.restart(0, 1);
@@ -103,38 +103,40 @@ fn a_dead_letter_stays_however_it_fails() {
 }
 
 /// Returns a group whose worker 0 declines every second of these jobs, while worker 1 is offline.
-fn with_declined(count: u32, window: u16) -> World {
+fn with_declined(count: u32, window: u16, spec: fn(u32) -> Spec) -> World {
     let mut world = declared(2, window, 0);
     world.checks_rows = false;
     world.set_status(1, Status::Offline);
     world.deny(0, Some(2));
     world.pass(60_000);
-    publish(&mut world, count, plain);
+    publish(&mut world, count, spec);
     while acknowledge_batch(&mut world) > 0 {}
     world
 }
 
 #[test]
 fn declined_jobs_wait_for_an_offline_member_at_no_cost_to_the_others() {
-    let mut world = with_declined(3_000, 100);
-    assert_eq!(
-        (world.unfinished(), world.lender.next_deadline()),
-        (1_500, None)
-    );
-    world.set_status(1, Status::Connected);
-    world.drain();
-    assert_eq!(world.workers[1].received.len(), 1_500);
+    for spec in [plain, keyed] {
+        let mut world = with_declined(3_000, 100, spec);
+        assert_eq!(
+            (world.unfinished(), world.lender.next_deadline()),
+            (1_500, None)
+        );
+        world.set_status(1, Status::Connected);
+        world.drain();
+        assert_eq!(world.workers[1].received.len(), 1_500);
+    }
 }
 
 #[test]
 fn the_declined_jobs_that_others_pass_are_bounded() {
-    let world = with_declined(70_000, 200);
+    let world = with_declined(70_000, 200, plain);
     assert!((32_768..33_000).contains(&world.lender.extent(&group(0)).waiting));
 }
 
 #[test]
 fn declined_jobs_end_with_the_last_member_that_could_take_them() {
-    let mut world = with_declined(20, 100);
+    let mut world = with_declined(20, 100, plain);
     world.end(1);
     world.carry_all();
     assert_eq!(
@@ -145,7 +147,7 @@ fn declined_jobs_end_with_the_last_member_that_could_take_them() {
 
 #[test]
 fn a_member_with_new_rights_gets_the_jobs_that_it_declined() {
-    let mut world = with_declined(20, 100);
+    let mut world = with_declined(20, 100, plain);
     world.deny(0, None);
     world.drain();
     assert_eq!(world.workers[0].received.len(), 20);
@@ -173,4 +175,40 @@ fn hung_workers_are_disconnected_only_if_their_groups_survive_that() {
         (0..hung).for_each(|it| world.set_status(it, Status::Stalled));
         assert_eq!(world.time_out(), wanted);
     }
+}
+
+#[test]
+fn the_only_worker_that_can_take_some_jobs_is_not_disconnected() {
+    let mut world = with_declined(20, 2, plain);
+    world.set_status(1, Status::Stalled);
+    assert_eq!((world.time_out().len(), world.unfinished()), (0, 10));
+}
+
+#[test]
+fn a_key_waits_only_once_for_suspect_jobs_that_are_never_acknowledged() {
+    let mut world = with_suspects(20, |_| keyed(7));
+    publish(&mut world, 200, |_| keyed(7));
+    world.pass(10_000);
+    world.carry_all();
+    assert_eq!(world.workers[0].in_flight.len(), 100);
+}
+
+#[test]
+fn no_healthy_job_dies_for_the_poison_in_its_batch() {
+    let mut world = declared(1, 10, 4);
+    publish(&mut world, 60, plain);
+    for _ in 0..300 {
+        if world.workers[0]
+            .in_flight
+            .values()
+            .any(|it| it.body.id % 15 == 0)
+        {
+            world.restart(0, 0);
+        } else {
+            acknowledge_batch(&mut world);
+        }
+        world.pass(250);
+    }
+    let dead = Vec::from_iter(world.lender.dead(&group(0)).map(|(job, ..)| job));
+    assert_eq!((dead, world.unfinished()), (vec![15, 30, 45, 60], 4));
 }

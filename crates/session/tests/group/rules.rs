@@ -126,7 +126,7 @@ impl World {
         let before = lost(self);
         let members = self
             .lender
-            .replaceable_members(|group| !self.store.is_empty(group));
+            .replaceable_members(|group| !self.store.is_empty(group), |_| false);
         let workers = Vec::from_iter(
             members
                 .iter()

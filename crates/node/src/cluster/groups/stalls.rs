@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use codec::ClientId;
 use raft_store::{CloseReason, ConnectionId, Holder, Machine, ShardId};
 
 use super::wait::Wait;
@@ -131,7 +132,16 @@ fn disconnect(broker: &Broker, late: &[&LocalMember]) {
     else {
         return;
     };
-    let replaceable = zero.with_machine(Machine::replaceable_clients);
+    let is_lasting = |client_id: &&ClientId| {
+        let shard = broker.shards.shard(broker.shard_of(client_id));
+        shard.is_some_and(|shard| shard.with_machine(|it| it.has_lasting_session(client_id)))
+    };
+    let lasting = late
+        .iter()
+        .map(|it| &it.client_id)
+        .filter(is_lasting)
+        .collect();
+    let replaceable = zero.with_machine(|it| it.replaceable_clients(&lasting));
     for member in late {
         if replaceable.contains(&member.client_id) {
             tracing::warn!(

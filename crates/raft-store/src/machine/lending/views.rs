@@ -12,6 +12,9 @@ use crate::machine::Machine;
 use crate::model::ids::{NodeId, ShardId};
 use crate::model::paging::FREED_BODY;
 
+/// A session that expires sooner may end before its hung worker reconnects.
+const LASTING_EXPIRY_S: u32 = 3_600;
+
 /// A group and its backlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LentGroup {
@@ -156,16 +159,26 @@ impl Machine {
         failing
     }
 
-    /// Returns the stalled clients whose disconnect would let other members continue, and end no group that has
-    /// jobs. O(seats and loans).
+    /// Returns the stalled clients whose disconnect would let other members continue, and end no job that
+    /// waits. `lasting` are the clients whose sessions would long outlive their connections. O(seats and loans).
     #[must_use]
-    pub fn replaceable_clients(&self) -> BTreeSet<ClientId> {
+    pub fn replaceable_clients(&self, lasting: &BTreeSet<&ClientId>) -> BTreeSet<ClientId> {
         let lender = &self.lending.lender;
-        let members = lender.replaceable_members(|group| self.jobs_of(group) > Some(0));
+        let members = lender.replaceable_members(
+            |group| self.jobs_of(group) > Some(0),
+            |it| lasting.contains(it),
+        );
         members
             .into_iter()
             .filter_map(|id| Some(lender.member(id)?.client_id.clone()))
             .collect()
+    }
+
+    /// Returns whether a session outlives its connection for long.
+    #[must_use]
+    pub fn has_lasting_session(&self, client_id: &ClientId) -> bool {
+        self.session(client_id)
+            .is_some_and(|it| it.meta().session_expiry_interval_s >= LASTING_EXPIRY_S)
     }
 
     /// Returns the clients that have left all groups but may still have jobs, each with the groups of those jobs.

@@ -162,6 +162,7 @@ fn member_to_proto(
         has_failed: history.has_failed,
         has_failed_suspect: history.has_failed_suspect,
         has_declined: history.has_declined,
+        has_kept_suspect: history.has_kept_suspect,
         withdrawn_from: history.withdrawn_from.as_ref().map(|it| it.to_bytes()),
     }
 }
@@ -203,6 +204,7 @@ fn member_from_proto(record: proto::GroupMemberRecord) -> Result<LendingRecord, 
         has_failed: record.has_failed,
         has_failed_suspect: record.has_failed_suspect,
         has_declined: record.has_declined,
+        has_kept_suspect: record.has_kept_suspect,
         withdrawn_from: withdrawn_from.transpose()?,
     };
     Ok(LendingRecord::Member(

@@ -87,7 +87,7 @@ fn hosted_state() -> impl Strategy<Value = HostedState> {
 
 fn history() -> impl Strategy<Value = History> {
     (
-        any::<(u32, [u64; 2], Option<u64>, [bool; 3])>(),
+        any::<(u32, [u64; 2], Option<u64>, [bool; 4])>(),
         option::of(group()),
     )
         .prop_map(
@@ -98,6 +98,7 @@ fn history() -> impl Strategy<Value = History> {
                 has_failed: flags[0],
                 has_failed_suspect: flags[1],
                 has_declined: flags[2],
+                has_kept_suspect: flags[3],
                 withdrawn_from,
             },
         )
