@@ -7,13 +7,40 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::time::Duration;
 
-use codec::Qos;
+use codec::{Qos, Timestamp};
 
-use super::lender::{Lender, Loss, Step};
+use super::lender::{Lender, Loss, Output, Step};
 use super::protocol::{Group, MemberId};
-use super::rows::{Death, Phase};
+use super::rows::{Death, Phase, Row};
+
+/// How long a member that was disconnected while stalled counts as an offline one that has declined nothing.
+const AWAITED_FOR: Duration = Duration::from_secs(3_600);
 
 impl Lender {
+    /// Returns until when a group keeps the jobs that all of its members decline. The lender's owner stores
+    /// this time with the group's row.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn awaits_member_until(&self, group: &Group) -> Option<Timestamp> {
+        self.groups.get(group)?.awaits_member_until
+    }
+
+    /// Makes the groups of a stalled member wait for its return. The broker may have closed its connection, and
+    /// no other member may be able to take some jobs.
+    pub(super) fn await_return(&mut self, id: MemberId, step: &mut Step<'_>) {
+        let Some(account) = self.accounts.get(&id) else {
+            return;
+        };
+        let of_loans = account.loans.values().map(|(group, _)| group);
+        for group in account.member.seats.keys().chain(of_loans) {
+            if let Some(state) = self.groups.get_mut(group) {
+                state.awaits_member_until = Some(step.now.plus(AWAITED_FOR));
+                step.out
+                    .push(Output::Changed(Row::Group(Group::clone(group))));
+            }
+        }
+    }
+
     /// Returns a job that a member has declined. `keep` is how long it stays if all members decline it.
     pub(super) fn decline(
         &mut self,
@@ -25,24 +52,19 @@ impl Lender {
         let Some(entry) = self.entry(group, position) else {
             return;
         };
-        let kept_until = entry.kept_until.max(Some(step.now.plus(keep)));
+        let kept_until = entry
+            .kept_until
+            .max(Some(step.now.plus(keep)))
+            .max(self.awaits_member_until(group));
         let is_kept = kept_until > Some(step.now);
         let mut decliners = entry.decliners.clone();
         decliners.insert(id);
         decliners.retain(|it| self.grant(*it, group).is_some());
         let is_unwanted = self.are_all_members(group, &decliners);
-        let has_owner = self
-            .groups
-            .get(group)
-            .is_some_and(|it| it.roster.active().any(|id| !decliners.contains(&id)));
         self.change_history(id, step.out, |history| history.has_declined = true);
         self.change_entry(group, position, step, |entry| {
             (entry.phase, entry.decliners, entry.kept_until) =
                 (Phase::Ready, decliners, kept_until);
-            if !has_owner {
-                // With its key, the job would use up the lookahead of a sticky group while it waits.
-                entry.job.key = None;
-            }
             if is_unwanted && is_kept {
                 entry.review_at = kept_until;
             }

@@ -22,6 +22,9 @@ pub(super) struct Entries {
     /// The ready entries without a key.
     open: BTreeSet<u64>,
     keyed: Owners,
+    /// From cluster version 9, the declined entries with a key have a lookahead of their own. They may wait for
+    /// an offline member, and must not stop the others.
+    declined: Owners,
     pub(super) classes: Classes,
     resting: BTreeSet<u64>,
     dead: BTreeSet<u64>,
@@ -41,6 +44,19 @@ fn count(counts: &mut BTreeMap<MemberId, usize>, member: MemberId, is_added: boo
     if *count == 0 {
         counts.remove(&member);
     }
+}
+
+/// Merges two ascending sequences.
+fn merged(
+    first: impl Iterator<Item = u64>,
+    second: impl Iterator<Item = u64>,
+) -> impl Iterator<Item = u64> {
+    let (mut first, mut second) = (first.peekable(), second.peekable());
+    std::iter::from_fn(move || match (first.peek(), second.peek()) {
+        (Some(a), Some(b)) if b < a => second.next(),
+        (Some(_), _) => first.next(),
+        (None, _) => second.next(),
+    })
 }
 
 impl Entry {
@@ -74,7 +90,7 @@ impl Entries {
     }
 
     pub(super) fn ready_len(&self) -> usize {
-        self.open.len().saturating_add(self.keyed.len())
+        self.open.len() + self.keyed.len() + self.declined.len()
     }
 
     pub(super) fn lent_to(&self, member: MemberId) -> usize {
@@ -82,7 +98,12 @@ impl Entries {
     }
 
     pub(super) fn oldest_waiting(&self) -> Option<u64> {
-        let firsts = [self.open.first(), self.keyed.first(), self.resting.first()];
+        let firsts = [
+            self.open.first(),
+            self.keyed.first(),
+            self.declined.first(),
+            self.resting.first(),
+        ];
         firsts.into_iter().flatten().min().copied()
     }
 
@@ -101,13 +122,15 @@ impl Entries {
 
     /// Returns the owners of ready entries that are not parked, if no other member may take any.
     pub(super) fn sole_takers(&self) -> Option<impl Iterator<Item = MemberId>> {
-        self.open.is_empty().then(|| self.keyed.takers())
+        self.open
+            .is_empty()
+            .then(|| self.keyed.takers().chain(self.declined.takers()))
     }
 
     /// Returns whether more jobs may leave the queue, because most ready ones are suspect or declined.
     pub(super) fn may_pass_restricted(&self) -> bool {
         self.classes.search_len() + self.keyed.len() < LOOKAHEAD
-            && self.classes.restricted_weight() < RESTRICTED_WEIGHT_MAX
+            && self.classes.restricted_weight() + 2 * self.declined.len() < RESTRICTED_WEIGHT_MAX
     }
 
     /// Returns the members that have loans, each with their number.
@@ -128,7 +151,7 @@ impl Entries {
         // The later jobs of a key wait with its suspect one, so that they keep their order, but not for a
         // member that may never acknowledge the suspect job that it has.
         let mut waiting_keys = BTreeSet::new();
-        for position in self.keyed.of(member) {
+        for position in merged(self.keyed.of(member), self.declined.of(member)) {
             *examined = examined.saturating_add(1);
             let entry = self.get(position)?;
             if entry.is_suspect() && !admits_suspect {
@@ -173,18 +196,33 @@ impl Entries {
 
     /// Brings the owners up to date with a change of the roster.
     pub(super) fn index_member(&mut self, changed: MemberId, moves_keys: bool, roster: &Roster) {
-        if moves_keys {
-            self.keyed.reassign(changed, &self.all, roster);
+        for owners in [&mut self.keyed, &mut self.declined] {
+            if moves_keys {
+                owners.reassign(changed, &self.all, roster);
+            }
+            owners.index_taker(changed, roster);
         }
-        self.keyed.index_taker(changed, roster);
     }
 
-    fn insert(&mut self, position: u64, entry: Entry, roster: &Roster) {
+    /// Fills `declined`, when the current rules start or are restored.
+    pub(super) fn separate_declined(&mut self, roster: &Roster) {
+        for (&position, entry) in &self.all {
+            if entry.phase == Phase::Ready && entry.job.key.is_some() && !entry.decliners.is_empty()
+            {
+                self.keyed.remove(position, &self.all, roster);
+                self.declined.insert(position, entry, roster);
+            }
+        }
+    }
+
+    fn insert(&mut self, position: u64, entry: Entry, roster: &Roster, has_current_rules: bool) {
+        let is_separate = has_current_rules && !entry.decliners.is_empty();
         self.account(&entry, true);
         self.classes.insert(position, &entry);
         match entry.phase {
-            Phase::Ready if entry.job.key.is_some() => self.keyed.insert(position, &entry, roster),
-            Phase::Ready => self.open.extend([position]),
+            Phase::Ready if entry.job.key.is_none() => self.open.extend([position]),
+            Phase::Ready if is_separate => self.declined.insert(position, &entry, roster),
+            Phase::Ready => self.keyed.insert(position, &entry, roster),
             Phase::Resting => self.resting.extend([position]),
             Phase::Dead(_) => self.dead.extend([position]),
             Phase::Lent { .. } => {}
@@ -197,6 +235,7 @@ impl Entries {
         self.account(&entry, false);
         self.classes.remove(position, &entry);
         self.keyed.remove(position, &self.all, roster);
+        self.declined.remove(position, &self.all, roster);
         for positions in [&mut self.open, &mut self.resting, &mut self.dead] {
             positions.remove(&position);
         }
@@ -245,7 +284,9 @@ impl Lender {
                 .map(|at| (at, Group::clone(group), position)),
         );
         let phase = entry.phase;
-        state.entries.insert(position, entry, &state.roster);
+        state
+            .entries
+            .insert(position, entry, &state.roster, self.has_current_rules);
         if let Phase::Lent { member, number, .. } = phase
             && let Some(account) = self.accounts.get_mut(&member)
         {

@@ -40,7 +40,7 @@ impl Lender {
         out: &mut Vec<Output>,
     ) {
         let step = &mut Step { now, queues, out };
-        self.has_current_rules = true;
+        self.index_for_current_rules();
         for id in Vec::from_iter(self.accounts.keys().copied()) {
             self.change_member(id, step, |member| member.focus = Focus::Free);
             self.wake_groups_of(id, step);
@@ -49,10 +49,24 @@ impl Lender {
 
     /// Completes [`Self::restore`] for a lender that had started the current rules.
     #[doc(hidden)]
-    pub fn restore_current_rules(&mut self, histories: BTreeMap<MemberId, History>) {
-        self.has_current_rules = true;
+    pub fn restore_current_rules(
+        &mut self,
+        histories: BTreeMap<MemberId, History>,
+        awaiting: &BTreeMap<Group, Timestamp>,
+    ) {
+        self.index_for_current_rules();
+        for (group, state) in &mut self.groups {
+            state.awaits_member_until = awaiting.get(group).copied();
+        }
         for (id, stored) in histories {
             self.change_history(id, &mut Vec::new(), |history| *history = stored);
+        }
+    }
+
+    fn index_for_current_rules(&mut self) {
+        self.has_current_rules = true;
+        for state in self.groups.values_mut() {
+            state.entries.separate_declined(&state.roster);
         }
     }
 

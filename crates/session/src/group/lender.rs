@@ -103,6 +103,8 @@ pub struct Extent {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct GroupState {
     pub(super) row: GroupRow,
+    /// See [`Lender::awaits_member_until`].
+    pub(super) awaits_member_until: Option<Timestamp>,
     pub(super) roster: Roster,
     pub(super) entries: Entries,
 }

@@ -300,6 +300,12 @@ impl Lender {
         let withdraws = self.has_current_rules
             && report.grants.is_some()
             && (account.history.has_declined || report.outcomes.iter().any(is_decline));
+        if self.has_current_rules
+            && account.member.status == Status::Stalled
+            && !report.status.has_connection()
+        {
+            self.await_return(id, step);
+        }
         // Before the outcomes, so that a group that the member has left can end with its last loan.
         for (group, grant) in report.grants.into_iter().flat_map(|(_, it)| it) {
             self.set_grant(id, &group, grant, step);

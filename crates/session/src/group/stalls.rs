@@ -16,16 +16,16 @@ struct Census {
     working: usize,
     /// The members that get loans and are stalled.
     stalled: usize,
-    /// Whether jobs would end if the sessions of all stalled members ended.
+    /// Whether the group would end with its jobs if the sessions of all stalled members ended.
     needs_stalled: bool,
 }
 
 impl Lender {
-    /// Returns the stalled members whose disconnect would pass jobs to another member, and end no job that
-    /// waits. `has_queue` returns whether a group has queued jobs, and `is_lasting` whether a client's session
+    /// Returns the stalled members whose disconnect would pass jobs to another member, and end no group that
+    /// has jobs. `has_queue` returns whether a group has queued jobs, and `is_lasting` whether a client's session
     /// would outlive its connection for long. O(seats and loans).
     ///
-    /// No stalled member counts as keeping a job alive, so any number of them may be disconnected at once.
+    /// No stalled member counts as keeping a group alive, so any number of them may be disconnected at once.
     #[doc(hidden)]
     pub fn replaceable_members(
         &self,
@@ -80,16 +80,11 @@ impl Lender {
         let (stalled, working): (Vec<_>, Vec<_>) = state.roster.active().partition(is_stalled);
         let is_kept = state.row.policy.is_kept;
         let has_jobs = has_queue || state.entries.positions().next().is_some();
-        let has_job_for_stalled = state.entries.classes.decliners().any(|decliners| {
-            !decliners.is_empty()
-                && working.iter().all(|id| decliners.contains(id))
-                && stalled.iter().any(|id| !decliners.contains(id))
-        });
         Census {
             is_kept,
             working: working.len(),
             stalled: stalled.len(),
-            needs_stalled: has_job_for_stalled || (has_jobs && !is_kept && working.is_empty()),
+            needs_stalled: has_jobs && !is_kept && working.is_empty(),
         }
     }
 

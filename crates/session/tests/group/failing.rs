@@ -178,10 +178,33 @@ fn hung_workers_are_disconnected_only_if_their_groups_survive_that() {
 }
 
 #[test]
-fn the_only_worker_that_can_take_some_jobs_is_not_disconnected() {
+fn jobs_that_only_a_disconnected_worker_can_take_wait_an_hour_for_it() {
     let mut world = with_declined(20, 2, plain);
     world.set_status(1, Status::Stalled);
-    assert_eq!((world.time_out().len(), world.unfinished()), (0, 10));
+    assert_eq!(world.time_out(), [1]);
+    for (milliseconds, jobs) in [(3_599_999, 10), (1, 0)] {
+        world.pass(milliseconds);
+        world.carry_all();
+        assert_eq!(world.unfinished(), jobs);
+    }
+}
+
+#[test]
+fn declined_jobs_keep_their_key_and_their_order() {
+    let mut world = declared(3, 5, 0);
+    world.deny(0, Some(1));
+    for status in [Status::Offline, Status::Connected] {
+        world.set_status(1, status);
+        world.set_status(2, status);
+        publish(&mut world, 50, |_| keyed(7));
+    }
+    world.drain();
+    assert!(
+        world
+            .workers
+            .iter()
+            .any(|it| it.received == Vec::from_iter(1..=100))
+    );
 }
 
 #[test]

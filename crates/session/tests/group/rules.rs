@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    /// Ends all stalled workers that the lender can do without, and checks that no group ends with its jobs.
+    /// Ends all stalled workers that the lender can do without, and checks that no job that waits ends with them.
     /// Returns the workers.
     pub(crate) fn time_out(&mut self) -> Vec<usize> {
         self.carry_all();
@@ -120,7 +120,10 @@ impl World {
             world
                 .fates
                 .values()
-                .filter(|it| **it == Fate::Dropped(Loss::NoMember))
+                .filter(|it| {
+                    **it == Fate::Dropped(Loss::NoMember)
+                        || (world.has_current_rules && **it == Fate::Dropped(Loss::Declined))
+                })
                 .count()
         };
         let before = lost(self);

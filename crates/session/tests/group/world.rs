@@ -101,6 +101,7 @@ pub(crate) struct World {
     /// Written only as the outputs demand.
     rows: Rows,
     histories: BTreeMap<MemberId, History>,
+    awaiting: BTreeMap<Group, Timestamp>,
     has_current_rules: bool,
     /// Each job with each member that has declined it.
     declines: BTreeSet<(u64, MemberId)>,
@@ -155,6 +156,7 @@ impl World {
             store: Store::default(),
             rows: Rows::default(),
             histories: BTreeMap::new(),
+            awaiting: BTreeMap::new(),
             has_current_rules: false,
             declines: BTreeSet::new(),
             lent_at: BTreeMap::new(),
@@ -265,7 +267,7 @@ impl World {
         if self.checks_rows {
             let mut restored = Lender::restore(self.rows.clone()).unwrap();
             if self.has_current_rules {
-                restored.restore_current_rules(self.histories.clone());
+                restored.restore_current_rules(self.histories.clone(), &self.awaiting);
             }
             assert_eq!(restored, self.lender);
         }
@@ -297,7 +299,11 @@ impl World {
         }
         let (rows, lender) = (&mut self.rows, &self.lender);
         match row {
-            Row::Group(group) => set(&mut rows.groups, Arc::clone(&group), lender.group(&group)),
+            Row::Group(group) => {
+                set(&mut rows.groups, Arc::clone(&group), lender.group(&group));
+                let until = lender.awaits_member_until(&group);
+                set(&mut self.awaiting, group, until.as_ref());
+            }
             Row::Member(id) => {
                 set(&mut rows.members, id, lender.member(id));
                 set(&mut self.histories, id, lender.history(id));

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use session::group::{Lender, Member, MemberId, Rows};
+use codec::Timestamp;
+use session::group::{Group, Lender, Member, MemberId, Rows};
 use session::internal::History;
 
 use super::borrowers::Hosted;
@@ -19,6 +20,7 @@ use crate::model::paging::FREED_BODY;
 pub(in crate::machine) struct LenderRows {
     rows: Rows,
     histories: BTreeMap<MemberId, History>,
+    awaiting: BTreeMap<Group, Timestamp>,
 }
 
 impl Machine {
@@ -29,6 +31,7 @@ impl Machine {
             LendingKey::Group(group) => LendingRecord::Group(
                 *lender.group(group)?,
                 lending.declared.get(group).cloned().flatten(),
+                lender.awaits_member_until(group),
             ),
             LendingKey::Member(id) => {
                 let member = self.stored_member(lender.member(*id)?);
@@ -155,15 +158,18 @@ impl Machine {
         &mut self,
         key: LendingKey,
         record: LendingRecord,
-        LenderRows { rows, histories }: &mut LenderRows,
+        stored: &mut LenderRows,
     ) -> Result<(), StateError> {
+        let rows = &mut stored.rows;
         match (key, record) {
             (LendingKey::Status, LendingRecord::Status(status)) => {
                 rows.keeps_all = !status.awaited.is_empty();
                 self.lending.saved_report = status.last_report;
                 self.lending.status = Some(status);
             }
-            (LendingKey::Group(group), LendingRecord::Group(row, topic)) => {
+            (LendingKey::Group(group), LendingRecord::Group(row, topic, until)) => {
+                let awaiting = until.map(|at| (Arc::clone(&group), at));
+                stored.awaiting.extend(awaiting);
                 if let Some(client_id) = group_queue_id(&group) {
                     let session = self
                         .session(&client_id)
@@ -180,7 +186,7 @@ impl Machine {
                 rows.groups.insert(group, row);
             }
             (LendingKey::Member(id), LendingRecord::Member(member, holder, history)) => {
-                histories.insert(id, history);
+                stored.histories.insert(id, history);
                 holder.inspect(|holder| self.lending.connections.insert(id, *holder));
                 rows.members.insert(id, member);
             }
@@ -224,7 +230,9 @@ impl Machine {
     ) -> Result<(), StateError> {
         self.lending.lender = Lender::restore(stored.rows)?;
         if self.has(Feature::JobRules) {
-            self.lending.lender.restore_current_rules(stored.histories);
+            self.lending
+                .lender
+                .restore_current_rules(stored.histories, &stored.awaiting);
         }
         Ok(())
     }

@@ -159,8 +159,8 @@ impl Machine {
         failing
     }
 
-    /// Returns the stalled clients whose disconnect would let other members continue, and end no job that
-    /// waits. `lasting` are the clients whose sessions would long outlive their connections. O(seats and loans).
+    /// Returns the stalled clients whose disconnect would let other members continue, and end no group that
+    /// has jobs. `lasting` are the clients whose sessions would long outlive their connections. O(seats and loans).
     #[must_use]
     pub fn replaceable_clients(&self, lasting: &BTreeSet<&ClientId>) -> BTreeSet<ClientId> {
         let lender = &self.lending.lender;

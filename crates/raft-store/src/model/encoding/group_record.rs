@@ -29,7 +29,8 @@ use crate::model::lending::{HostedState, LendingKey, LendingRecord, LendingStatu
 pub(super) fn encode_lending(record: &LendingRecord) -> Vec<u8> {
     match record {
         LendingRecord::Status(status) => lending_to_proto(status).encode_to_vec(),
-        LendingRecord::Group(row, topic) => proto::GroupRecord {
+        LendingRecord::Group(row, topic, until) => proto::GroupRecord {
+            awaits_member_until_ms: until.map(Timestamp::as_millis),
             is_declared: row.policy.is_kept,
             deliveries_max: row.policy.deliveries_max.map_or(0, NonZeroU32::get),
             turns: row.turns,
@@ -129,7 +130,8 @@ fn group_row_from_proto(record: proto::GroupRecord) -> Result<LendingRecord, Enc
         turns: record.turns,
         due: record.due,
     };
-    Ok(LendingRecord::Group(row, topic.transpose()?))
+    let until = record.awaits_member_until_ms.map(Timestamp::from_millis);
+    Ok(LendingRecord::Group(row, topic.transpose()?, until))
 }
 
 fn member_to_proto(

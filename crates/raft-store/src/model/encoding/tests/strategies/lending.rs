@@ -312,7 +312,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         shard_status.prop_map(|it| (LendingKey::Status, LendingRecord::Status(it))),
         (group(), group_row, option::of(topic())).prop_map(|(group, row, topic)| (
             LendingKey::Group(group),
-            LendingRecord::Group(row, topic)
+            LendingRecord::Group(row, topic, row.due.map(Timestamp::from_millis))
         )),
         (member_id(), member(), option::of(holder()), history()).prop_map(
             |(id, it, holder, history)| (
