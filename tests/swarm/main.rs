@@ -38,32 +38,35 @@ use crate::workload::{FaultKind, Workload};
 
 #[test]
 fn a_round_with_lowered_bounds_a_purge_and_a_graceful_restart() {
-    let workload = draw::workload(2);
-    assert!(!workload.has_real_bounds() && workload.recipients.iter().any(|it| it.purge.is_some()));
-    run_fixed(workload, &[FaultKind::Stop]);
+    run_first(&[FaultKind::Stop], |workload| {
+        !workload.has_real_bounds() && workload.recipients.iter().any(|it| it.purge.is_some())
+    });
 }
 
 #[test]
 fn a_round_with_paged_queues_and_a_kill() {
-    let workload = draw::workload(10);
-    assert!(workload.has_real_bounds() && workload.settings.is_paged);
-    run_fixed(workload, &[FaultKind::Kill]);
+    run_first(&[FaultKind::Kill], |workload| {
+        workload.has_real_bounds() && workload.settings.is_paged
+    });
 }
 
 #[test]
 fn a_round_with_expiry_and_a_queue_limit() {
-    let workload = draw::workload(29);
-    assert!(
+    run_first(&[], |workload| {
         workload.settings.limit.is_some()
             && workload.streams.iter().any(|it| it.expires_every.is_some())
-    );
-    run_fixed(workload, &[]);
+    });
 }
 
-fn run_fixed(workload: Workload, faults: &[FaultKind]) {
-    let drawn = Vec::from_iter(workload.faults.iter().map(|it| it.kind));
-    assert_eq!(drawn, faults, "the seed has changed its meaning");
-    judge(&run_all(std::iter::once(workload)));
+/// Runs the first seed that draws these faults and a wanted workload.
+fn run_first(faults: &[FaultKind], is_wanted: impl Fn(&Workload) -> bool) {
+    let has_faults = |workload: &Workload| workload.faults.iter().map(|it| &it.kind).eq(faults);
+    let workload = (0..10_000)
+        .map(draw::workload)
+        .find(|it| has_faults(it) && is_wanted(it));
+    judge(&run_all(std::iter::once(
+        workload.expect("a seed draws it"),
+    )));
 }
 
 /// Runs the rounds of `HOLDFAST_SWARM_SEEDS`, or else random ones for `HOLDFAST_SWARM_MINUTES`.

@@ -257,7 +257,10 @@ async fn a_purge_leaves_only_the_window_of_the_client() {
             client.expect_closed(IN_TIME).await;
         }
         ask(cluster.admin(1), &["queue", "purge", "backend"]).await;
-        assert_eq!(in_flight(&cluster).await, u64::from(WINDOW));
+        wait_until("node 2 has applied the purge", IN_TIME, async || {
+            in_flight(&cluster).await == u64::from(WINDOW)
+        })
+        .await;
         if reconnects {
             client = connected(&cluster, 3, &backend()).await;
         } else {
