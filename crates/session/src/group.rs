@@ -19,7 +19,7 @@
 
 mod borrower;
 mod classes;
-mod declines;
+pub(crate) mod declines;
 mod entries;
 mod failures;
 pub(crate) mod history;

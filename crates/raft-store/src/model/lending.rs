@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-use codec::{ClientId, Message, Qos, Timestamp, TopicFilter, TopicName};
+use codec::{ClientId, Message, Qos, TopicFilter, TopicName};
 use session::group::{BorrowerState, Entry, Group, GroupRow, Member, MemberId, Report, Seat};
-use session::internal::{History, Turns};
+use session::internal::{History, KeptBacklog, Turns};
 
 use crate::model::command::Targets;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
@@ -183,8 +183,8 @@ pub enum LendingKey {
 pub enum LendingRecord {
     /// The state of the shard.
     Status(LendingStatus),
-    /// A group, its dead-letter topic, and until when it waits for a member that has stalled.
-    Group(GroupRow, Option<TopicName>, Option<Timestamp>),
+    /// A group, its dead-letter topic, and the jobs that it keeps for a member that has stalled.
+    Group(GroupRow, Option<TopicName>, Option<KeptBacklog>),
     /// A member, its connection unless it is hosted, and its history.
     Member(Member, Option<Holder>, History),
     /// A job.

@@ -13,16 +13,25 @@ use super::lender::{Lender, Loss, Output, Step};
 use super::protocol::{Group, MemberId};
 use super::rows::{Death, Phase, Row};
 
-/// How long a member that was disconnected while stalled counts as an offline one that has declined nothing.
+/// How long a backlog waits for a member that was disconnected while stalled.
 const AWAITED_FOR: Duration = Duration::from_secs(3_600);
 
+/// The jobs that a group had when a stalled member was disconnected. They stay even if all other members
+/// decline them. Later jobs do not, so that jobs which no member can take never fill the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeptBacklog {
+    /// The first position that is not kept.
+    pub end: u64,
+    /// When the wait ends.
+    pub until: Timestamp,
+}
+
 impl Lender {
-    /// Returns until when a group keeps the jobs that all of its members decline. The lender's owner stores
-    /// this time with the group's row.
+    /// Returns the kept backlog of a group. The lender's owner stores it with the group's row.
     #[doc(hidden)]
     #[must_use]
-    pub fn awaits_member_until(&self, group: &Group) -> Option<Timestamp> {
-        self.groups.get(group)?.awaits_member_until
+    pub fn kept_backlog(&self, group: &Group) -> Option<KeptBacklog> {
+        self.groups.get(group)?.kept_backlog
     }
 
     /// Makes the groups of a stalled member wait for its return. The broker may have closed its connection, and
@@ -34,7 +43,10 @@ impl Lender {
         let of_loans = account.loans.values().map(|(group, _)| group);
         for group in account.member.seats.keys().chain(of_loans) {
             if let Some(state) = self.groups.get_mut(group) {
-                state.awaits_member_until = Some(step.now.plus(AWAITED_FOR));
+                state.kept_backlog = Some(KeptBacklog {
+                    end: step.queues.end(group),
+                    until: step.now.plus(AWAITED_FOR),
+                });
                 step.out
                     .push(Output::Changed(Row::Group(Group::clone(group))));
             }
@@ -52,10 +64,11 @@ impl Lender {
         let Some(entry) = self.entry(group, position) else {
             return;
         };
+        let backlog = self.kept_backlog(group).filter(|it| position < it.end);
         let kept_until = entry
             .kept_until
             .max(Some(step.now.plus(keep)))
-            .max(self.awaits_member_until(group));
+            .max(backlog.map(|it| it.until));
         let is_kept = kept_until > Some(step.now);
         let mut decliners = entry.decliners.clone();
         decliners.insert(id);

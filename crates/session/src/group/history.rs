@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codec::Timestamp;
 
+use super::declines::KeptBacklog;
 use super::lender::{Lender, Output, Queues, Step};
 use super::protocol::{Group, MemberId};
 use super::rows::{Focus, Row};
@@ -52,11 +53,11 @@ impl Lender {
     pub fn restore_current_rules(
         &mut self,
         histories: BTreeMap<MemberId, History>,
-        awaiting: &BTreeMap<Group, Timestamp>,
+        kept_backlogs: &BTreeMap<Group, KeptBacklog>,
     ) {
         self.index_for_current_rules();
         for (group, state) in &mut self.groups {
-            state.awaits_member_until = awaiting.get(group).copied();
+            state.kept_backlog = kept_backlogs.get(group).copied();
         }
         for (id, stored) in histories {
             self.change_history(id, &mut Vec::new(), |history| *history = stored);

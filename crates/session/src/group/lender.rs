@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codec::Timestamp;
 
+use super::declines::KeptBacklog;
 use super::entries::Entries;
 use super::members::{Account, Roster};
 use super::protocol::{Group, Job, Loan, MemberId, Report};
@@ -21,6 +22,11 @@ pub trait Queues {
     /// Names the seat that has changed in a member's row, for an owner that stores each seat separately.
     /// The member is reported as changed too.
     fn seat_changed(&mut self, _member: MemberId, _group: &Group) {}
+
+    /// Returns a position above those of all jobs that a group has had.
+    fn end(&self, _group: &Group) -> u64 {
+        u64::MAX
+    }
 
     /// Returns whether a job is the dead letter of another job.
     fn is_dead_letter(&mut self, _job: &Job) -> bool {
@@ -103,8 +109,7 @@ pub struct Extent {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct GroupState {
     pub(super) row: GroupRow,
-    /// See [`Lender::awaits_member_until`].
-    pub(super) awaits_member_until: Option<Timestamp>,
+    pub(super) kept_backlog: Option<KeptBacklog>,
     pub(super) roster: Roster,
     pub(super) entries: Entries,
 }

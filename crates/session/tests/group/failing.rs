@@ -182,6 +182,9 @@ fn jobs_that_only_a_disconnected_worker_can_take_wait_an_hour_for_it() {
     let mut world = with_declined(20, 2, plain);
     world.set_status(1, Status::Stalled);
     assert_eq!(world.time_out(), [1]);
+    // Later jobs do not wait.
+    publish(&mut world, 10, plain);
+    world.drain();
     for (milliseconds, jobs) in [(3_599_999, 10), (1, 0)] {
         world.pass(milliseconds);
         world.carry_all();

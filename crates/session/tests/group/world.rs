@@ -13,7 +13,7 @@ use session::group::{
     Borrower, Death, Grant, Group, Input, Job, Lender, Loan, Loss, MemberId, Outcome, Output,
     Phase, Queues, Report, Row, Rows, Status,
 };
-use session::internal::History;
+use session::internal::{History, KeptBacklog};
 
 /// How long after a change of its rights a worker asks for declined jobs to be kept.
 pub(crate) const KEEP: Duration = Duration::from_secs(8);
@@ -50,14 +50,18 @@ pub(crate) enum Fate {
     Buried(Death),
 }
 
-/// The body ID of a job is also its position.
+/// The queues, and the position of the next job. The body ID of a job is also its position.
 #[derive(Default)]
-struct Store(BTreeMap<Group, VecDeque<Job>>);
+struct Store(BTreeMap<Group, VecDeque<Job>>, u64);
 
 impl Queues for Store {
     /// The model marks a dead letter with RETAIN.
     fn is_dead_letter(&mut self, job: &Job) -> bool {
         job.retain
+    }
+
+    fn end(&self, _: &Group) -> u64 {
+        self.1
     }
 
     fn is_empty(&self, group: &Group) -> bool {
@@ -101,7 +105,7 @@ pub(crate) struct World {
     /// Written only as the outputs demand.
     rows: Rows,
     histories: BTreeMap<MemberId, History>,
-    awaiting: BTreeMap<Group, Timestamp>,
+    kept_backlogs: BTreeMap<Group, KeptBacklog>,
     has_current_rules: bool,
     /// Each job with each member that has declined it.
     declines: BTreeSet<(u64, MemberId)>,
@@ -156,7 +160,7 @@ impl World {
             store: Store::default(),
             rows: Rows::default(),
             histories: BTreeMap::new(),
-            awaiting: BTreeMap::new(),
+            kept_backlogs: BTreeMap::new(),
             has_current_rules: false,
             declines: BTreeSet::new(),
             lent_at: BTreeMap::new(),
@@ -183,6 +187,7 @@ impl World {
             return;
         }
         self.last_job += 1;
+        self.store.1 = self.last_job + 1;
         let expires_at = spec
             .expires_in_ms
             .map(|it| self.now.plus(Duration::from_millis(it)));
@@ -267,7 +272,7 @@ impl World {
         if self.checks_rows {
             let mut restored = Lender::restore(self.rows.clone()).unwrap();
             if self.has_current_rules {
-                restored.restore_current_rules(self.histories.clone(), &self.awaiting);
+                restored.restore_current_rules(self.histories.clone(), &self.kept_backlogs);
             }
             assert_eq!(restored, self.lender);
         }
@@ -301,8 +306,8 @@ impl World {
         match row {
             Row::Group(group) => {
                 set(&mut rows.groups, Arc::clone(&group), lender.group(&group));
-                let until = lender.awaits_member_until(&group);
-                set(&mut self.awaiting, group, until.as_ref());
+                let kept = lender.kept_backlog(&group);
+                set(&mut self.kept_backlogs, group, kept.as_ref());
             }
             Row::Member(id) => {
                 set(&mut rows.members, id, lender.member(id));

@@ -63,6 +63,21 @@ impl Queues for Backlogs<'_> {
         properties.any(|(name, _)| name.as_str() == DEAD_LETTER_GROUP)
     }
 
+    fn end(&self, group: &Group) -> u64 {
+        let Some(record) = self
+            .queues
+            .get(group)
+            .and_then(|it| self.sessions.get(&it.client_id))
+        else {
+            return 0;
+        };
+        let first_queued = record
+            .session
+            .as_ref()
+            .map_or(0, |it| it.meta().next_position);
+        first_queued.saturating_add(record.queue_len())
+    }
+
     fn is_empty(&self, group: &Group) -> bool {
         let record = self
             .queues

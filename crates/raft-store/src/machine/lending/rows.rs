@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use codec::Timestamp;
 use session::group::{Group, Lender, Member, MemberId, Rows};
-use session::internal::History;
+use session::internal::{History, KeptBacklog};
 
 use super::borrowers::Hosted;
 use super::queues::GroupQueue;
@@ -20,7 +19,7 @@ use crate::model::paging::FREED_BODY;
 pub(in crate::machine) struct LenderRows {
     rows: Rows,
     histories: BTreeMap<MemberId, History>,
-    awaiting: BTreeMap<Group, Timestamp>,
+    kept_backlogs: BTreeMap<Group, KeptBacklog>,
 }
 
 impl Machine {
@@ -31,7 +30,7 @@ impl Machine {
             LendingKey::Group(group) => LendingRecord::Group(
                 *lender.group(group)?,
                 lending.declared.get(group).cloned().flatten(),
-                lender.awaits_member_until(group),
+                lender.kept_backlog(group),
             ),
             LendingKey::Member(id) => {
                 let member = self.stored_member(lender.member(*id)?);
@@ -167,9 +166,9 @@ impl Machine {
                 self.lending.saved_report = status.last_report;
                 self.lending.status = Some(status);
             }
-            (LendingKey::Group(group), LendingRecord::Group(row, topic, until)) => {
-                let awaiting = until.map(|at| (Arc::clone(&group), at));
-                stored.awaiting.extend(awaiting);
+            (LendingKey::Group(group), LendingRecord::Group(row, topic, kept)) => {
+                let kept = kept.map(|it| (Arc::clone(&group), it));
+                stored.kept_backlogs.extend(kept);
                 if let Some(client_id) = group_queue_id(&group) {
                     let session = self
                         .session(&client_id)
@@ -232,7 +231,7 @@ impl Machine {
         if self.has(Feature::JobRules) {
             self.lending
                 .lender
-                .restore_current_rules(stored.histories, &stored.awaiting);
+                .restore_current_rules(stored.histories, &stored.kept_backlogs);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use session::BodyRef;
 use session::group::{
     BorrowerState, Death, Entry, Focus, Grant, GroupRow, Job, Member, MemberId, Phase, Policy, Seat,
 };
-use session::internal::{History, Turns};
+use session::internal::{History, KeptBacklog, Turns};
 
 use super::field::{
     client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow, present,
@@ -29,8 +29,9 @@ use crate::model::lending::{HostedState, LendingKey, LendingRecord, LendingStatu
 pub(super) fn encode_lending(record: &LendingRecord) -> Vec<u8> {
     match record {
         LendingRecord::Status(status) => lending_to_proto(status).encode_to_vec(),
-        LendingRecord::Group(row, topic, until) => proto::GroupRecord {
-            awaits_member_until_ms: until.map(Timestamp::as_millis),
+        LendingRecord::Group(row, topic, kept) => proto::GroupRecord {
+            kept_until_ms: kept.map(|it| it.until.as_millis()),
+            kept_end: kept.map_or(0, |it| it.end),
             is_declared: row.policy.is_kept,
             deliveries_max: row.policy.deliveries_max.map_or(0, NonZeroU32::get),
             turns: row.turns,
@@ -130,8 +131,11 @@ fn group_row_from_proto(record: proto::GroupRecord) -> Result<LendingRecord, Enc
         turns: record.turns,
         due: record.due,
     };
-    let until = record.awaits_member_until_ms.map(Timestamp::from_millis);
-    Ok(LendingRecord::Group(row, topic.transpose()?, until))
+    let kept = record.kept_until_ms.map(|until| KeptBacklog {
+        end: record.kept_end,
+        until: Timestamp::from_millis(until),
+    });
+    Ok(LendingRecord::Group(row, topic.transpose()?, kept))
 }
 
 fn member_to_proto(

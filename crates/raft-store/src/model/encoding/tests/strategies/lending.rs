@@ -8,7 +8,7 @@ use session::group::{
     BorrowerState, Death, Entry, Focus, Grant, Group, GroupRow, Job, Member, MemberId, Outcome,
     Phase, Policy, Report, Seat, Status,
 };
-use session::internal::{History, Turns};
+use session::internal::{History, KeptBacklog, Turns};
 
 use super::*;
 use crate::model::command::Targets;
@@ -312,7 +312,14 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         shard_status.prop_map(|it| (LendingKey::Status, LendingRecord::Status(it))),
         (group(), group_row, option::of(topic())).prop_map(|(group, row, topic)| (
             LendingKey::Group(group),
-            LendingRecord::Group(row, topic, row.due.map(Timestamp::from_millis))
+            LendingRecord::Group(
+                row,
+                topic,
+                row.due.map(|end| KeptBacklog {
+                    end,
+                    until: Timestamp::from_millis(row.turns)
+                })
+            )
         )),
         (member_id(), member(), option::of(holder()), history()).prop_map(
             |(id, it, holder, history)| (
