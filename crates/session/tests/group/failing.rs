@@ -50,11 +50,12 @@ fn a_suspect_job_that_is_kept_for_long_stops_counting() {
 
 #[test]
 fn suspect_jobs_that_fail_together_do_not_die() {
-    let mut world = with_suspects(60, plain);
-    for _ in 0..45 {
-        acknowledge_batch(&mut world);
-        world.restart(0, 0);
-    }
+    let mut world = with_suspects(3, plain);
+    acknowledge_batch(&mut world);
+    assert_eq!(world.workers[0].in_flight.len(), 2);
+    world.end(0);
+    world.carry_all();
+    assert_eq!(world.lender.next_deadline(), None, "neither job rests");
     assert_eq!(world.lender.dead(&group(0)).count(), 0);
 }
 
