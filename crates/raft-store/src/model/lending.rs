@@ -13,7 +13,7 @@ use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
 /// The user property that names the group in which a job has died, and so marks a dead letter.
 pub const DEAD_LETTER_GROUP: &str = "holdfast-group";
 
-/// Returns the filter that, in place of one group, stands for every group that matches a message. Shard 0
+/// Returns the filter that represents every group that matches a message. Shard 0
 /// then finds the groups, so that the message is logged once. Requires cluster version 9.
 #[must_use]
 pub fn every_group() -> Option<Group> {

@@ -17,7 +17,7 @@ use super::rows::{Death, Phase, Row};
 const AWAITED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The jobs that a group had when a stalled member was disconnected. They stay even if all other members
-/// decline them. Later jobs do not, so that jobs which no member can take never fill the queue.
+/// decline them. Later jobs do not, because those that no member can take would fill the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeptBacklog {
     /// The first position that is not kept.
