@@ -266,6 +266,8 @@ impl Machine {
                 .lender
                 .group(group)
                 .is_some_and(|it| it.due.is_some())
+            // A QoS 2 job that is lent to the member of a dead node would be dropped.
+            && self.lost_member().is_none()
         {
             let spent = self.call_lender(effects, |lender, now, queues, out| {
                 lender.lend_from(group, now, queues, out)
