@@ -76,7 +76,7 @@ pub use subscriptions::effective_qos;
 /// Items for the other crates of this workspace. Like all hidden items, they may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::group::declines::KeptBacklog;
+    pub use crate::group::declines::{Declines, KeptBacklog};
     pub use crate::group::history::History;
     pub use crate::group::turns::Turns;
 }

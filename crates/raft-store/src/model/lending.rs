@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 
 use codec::{ClientId, Message, Qos, TopicFilter, TopicName};
 use session::group::{BorrowerState, Entry, Group, GroupRow, Member, MemberId, Report, Seat};
-use session::internal::{History, KeptBacklog, Turns};
+use session::internal::{Declines, History, Turns};
 
 use crate::model::command::Targets;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
@@ -183,8 +183,8 @@ pub enum LendingKey {
 pub enum LendingRecord {
     /// The state of the shard.
     Status(LendingStatus),
-    /// A group, its dead-letter topic, and the jobs that it keeps for a member that has stalled.
-    Group(GroupRow, Option<TopicName>, Option<KeptBacklog>),
+    /// A group, its dead-letter topic, and what affects its declines.
+    Group(GroupRow, Option<TopicName>, Declines),
     /// A member, its connection unless it is hosted, and its history.
     Member(Member, Option<Holder>, History),
     /// A job.

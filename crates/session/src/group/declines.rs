@@ -4,13 +4,12 @@
 //! waits for the other members meanwhile, offline ones included, and ends once all have declined it.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 use std::time::Duration;
 
 use codec::{Qos, Timestamp};
 
 use super::lender::{Lender, Loss, Output, Step};
-use super::protocol::{Group, MemberId};
+use super::protocol::{Group, MemberId, Outcome};
 use super::rows::{Death, Phase, Row};
 
 /// How long a backlog waits for a member that was disconnected while stalled.
@@ -26,12 +25,21 @@ pub struct KeptBacklog {
     pub until: Timestamp,
 }
 
+/// What affects the declines in one group. The lender's owner stores it with the group's row.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Declines {
+    /// The jobs that wait for a member that was disconnected while stalled.
+    pub kept_backlog: Option<KeptBacklog>,
+    /// The members whose declines are void. The group spends its turns on removing them.
+    pub withdrawn_by: BTreeSet<MemberId>,
+}
+
 impl Lender {
-    /// Returns the kept backlog of a group. The lender's owner stores it with the group's row.
+    /// Returns what affects the declines in a group.
     #[doc(hidden)]
     #[must_use]
-    pub fn kept_backlog(&self, group: &Group) -> Option<KeptBacklog> {
-        self.groups.get(group)?.kept_backlog
+    pub fn declines(&self, group: &Group) -> Option<&Declines> {
+        Some(&self.groups.get(group)?.declines)
     }
 
     /// Makes the groups of a stalled member wait for its return. The broker may have closed its connection, and
@@ -43,7 +51,7 @@ impl Lender {
         let of_loans = account.loans.values().map(|(group, _)| group);
         for group in account.member.seats.keys().chain(of_loans) {
             if let Some(state) = self.groups.get_mut(group) {
-                state.kept_backlog = Some(KeptBacklog {
+                state.declines.kept_backlog = Some(KeptBacklog {
                     end: step.queues.end(group),
                     until: step.now.plus(AWAITED_FOR),
                 });
@@ -64,7 +72,10 @@ impl Lender {
         let Some(entry) = self.entry(group, position) else {
             return;
         };
-        let backlog = self.kept_backlog(group).filter(|it| position < it.end);
+        let backlog = self
+            .declines(group)
+            .and_then(|it| it.kept_backlog)
+            .filter(|it| position < it.end);
         let kept_until = entry
             .kept_until
             .max(Some(step.now.plus(keep)))
@@ -115,8 +126,10 @@ impl Lender {
             } else if grant.is_suspended {
                 continue;
             } else {
-                let withdrawn_from = self.history(id).and_then(|it| it.withdrawn_from.as_ref());
-                decliners.contains(&id) && withdrawn_from.is_none_or(|first| first > group)
+                let is_withdrawn = self
+                    .declines(group)
+                    .is_some_and(|it| it.withdrawn_by.contains(&id));
+                decliners.contains(&id) && !is_withdrawn
             };
             if !has_declined {
                 return false;
@@ -147,40 +160,77 @@ impl Lender {
             .next()
             .or_else(|| state.roster.members().find(is_served));
         if let Some(id) = asked {
-            self.withdraw_declines(id, step);
+            self.withdraw_declines_in(group, id, step);
         }
     }
 
-    /// Makes all declines of a member void. [`Self::lend`] removes them within its budget.
-    pub(super) fn withdraw_declines(&mut self, id: MemberId, step: &mut Step<'_>) {
-        let first = self
-            .member(id)
-            .and_then(|it| it.seats.keys().next().cloned());
-        self.change_history(id, step.out, |history| {
-            (history.has_declined, history.withdrawn_from) = (false, first)
-        });
-    }
-
-    /// Removes one void decline of a member, or continues with its next group.
-    pub(super) fn remove_void_decline(
+    /// Makes all declines of a member void, including those among the outcomes that it is reporting.
+    pub(super) fn withdraw_declines(
         &mut self,
         id: MemberId,
-        examined: &mut u64,
+        outcomes: &[(u64, Outcome)],
         step: &mut Step<'_>,
     ) {
-        let Some(group) = self.history(id).and_then(|it| it.withdrawn_from.clone()) else {
+        let Some(account) = self.accounts.get(&id) else {
             return;
         };
-        let state = self.groups.get(&group);
-        if let Some(position) = state.and_then(|it| it.entries.classes.declined_by(id, examined)) {
-            self.change_entry(&group, position, step, |entry| {
+        let mut groups = BTreeSet::new();
+        for (number, outcome) in outcomes {
+            if let (Outcome::Declined { .. }, Some((group, _))) =
+                (outcome, account.loans.get(number))
+            {
+                groups.insert(Group::clone(group));
+            }
+        }
+        if account.history.has_declined {
+            for group in account.member.seats.keys() {
+                if let Some(state) = self.groups.get(group)
+                    && state.entries.classes.decliners().any(|it| it.contains(&id))
+                {
+                    groups.insert(Group::clone(group));
+                }
+            }
+            self.change_history(id, step.out, |history| history.has_declined = false);
+        }
+        for group in groups {
+            self.withdraw_declines_in(&group, id, step);
+        }
+    }
+
+    fn withdraw_declines_in(&mut self, group: &Group, id: MemberId, step: &mut Step<'_>) {
+        if let Some(state) = self.groups.get_mut(group)
+            && state.declines.withdrawn_by.insert(id)
+        {
+            step.out
+                .push(Output::Changed(Row::Group(Group::clone(group))));
+            self.wake(group, step);
+        }
+    }
+
+    /// Removes one void decline from a group. Returns `false` if no member has withdrawn any.
+    ///
+    /// The group lends nothing meanwhile, so new declines cannot keep the removal from ending.
+    pub(super) fn remove_void_decline(
+        &mut self,
+        group: &Group,
+        examined: &mut u64,
+        step: &mut Step<'_>,
+    ) -> bool {
+        let Some(state) = self.groups.get_mut(group) else {
+            return false;
+        };
+        let Some(&id) = state.declines.withdrawn_by.first() else {
+            return false;
+        };
+        if let Some(position) = state.entries.classes.declined_by(id, examined) {
+            self.change_entry(group, position, step, |entry| {
                 entry.decliners.remove(&id);
             });
-            return self.wake(&group, step);
+        } else {
+            state.declines.withdrawn_by.remove(&id);
+            step.out
+                .push(Output::Changed(Row::Group(Group::clone(group))));
         }
-        let later = (Bound::Excluded(group), Bound::Unbounded);
-        let next = self.member(id).and_then(|it| it.seats.range(later).next());
-        let next = next.map(|(group, _)| Group::clone(group));
-        self.change_history(id, step.out, |history| history.withdrawn_from = next);
+        true
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codec::Timestamp;
 
-use super::declines::KeptBacklog;
+use super::declines::Declines;
 use super::lender::{Lender, Output, Queues, Step};
 use super::protocol::{Group, MemberId};
 use super::rows::{Focus, Row};
@@ -27,8 +27,6 @@ pub struct History {
     pub has_failed_suspect: bool,
     /// Whether the member has declined a job since its declines were last withdrawn.
     pub has_declined: bool,
-    /// The member's declines in this group and all later ones are void, and are being removed.
-    pub withdrawn_from: Option<Group>,
 }
 
 impl Lender {
@@ -53,11 +51,11 @@ impl Lender {
     pub fn restore_current_rules(
         &mut self,
         histories: BTreeMap<MemberId, History>,
-        kept_backlogs: &BTreeMap<Group, KeptBacklog>,
+        declines: &BTreeMap<Group, Declines>,
     ) {
         self.index_for_current_rules();
         for (group, state) in &mut self.groups {
-            state.kept_backlog = kept_backlogs.get(group).copied();
+            state.declines = declines.get(group).cloned().unwrap_or_default();
         }
         for (id, stored) in histories {
             self.change_history(id, &mut Vec::new(), |history| *history = stored);
@@ -94,11 +92,6 @@ impl Lender {
         change(history);
         if let Some(at) = history.counted_until {
             self.suspect_timers.insert((at, id));
-        }
-        if history.withdrawn_from.is_some() {
-            self.withdrawing.insert(id);
-        } else {
-            self.withdrawing.remove(&id);
         }
         out.push(Output::Changed(Row::Member(id)));
     }

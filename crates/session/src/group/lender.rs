@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use codec::Timestamp;
 
-use super::declines::KeptBacklog;
+use super::declines::Declines;
 use super::entries::Entries;
 use super::members::{Account, Roster};
 use super::protocol::{Group, Job, Loan, MemberId, Report};
@@ -29,7 +29,7 @@ pub trait Queues {
     }
 
     /// Returns whether a job is the dead letter of another job.
-    fn is_dead_letter(&mut self, _job: &Job) -> bool {
+    fn is_dead_letter(&mut self, _group: &Group, _job: &Job) -> bool {
         false
     }
 }
@@ -109,7 +109,7 @@ pub struct Extent {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct GroupState {
     pub(super) row: GroupRow,
-    pub(super) kept_backlog: Option<KeptBacklog>,
+    pub(super) declines: Declines,
     pub(super) roster: Roster,
     pub(super) entries: Entries,
 }
@@ -137,8 +137,6 @@ pub struct Lender {
     pub(super) timers: BTreeSet<(Timestamp, Group, u64)>,
     /// When the suspect jobs of a member stop counting.
     pub(super) suspect_timers: BTreeSet<(Timestamp, MemberId)>,
-    /// The members whose declines are being removed.
-    pub(super) withdrawing: BTreeSet<MemberId>,
 }
 
 impl Lender {

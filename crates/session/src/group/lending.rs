@@ -43,8 +43,6 @@ impl Lender {
             } else if let Some(&(_, id)) = self.suspect_timers.first().filter(|(at, _)| *at <= now)
             {
                 self.stop_counting_suspects(id, step);
-            } else if let Some(&id) = self.withdrawing.first() {
-                self.remove_void_decline(id, &mut examined, step);
             } else if let Some(group) = self.due.values().next().cloned() {
                 examined = self.take_turn(&group, step);
             } else if !has_unparked {
@@ -76,19 +74,22 @@ impl Lender {
     fn take_turn(&mut self, group: &Group, step: &mut Step<'_>) -> u64 {
         let mut examined = 0;
         self.set_due(group, false, step);
-        if self.serve(group, &mut examined, step) {
+        if self.remove_void_decline(group, &mut examined, step)
+            || self.serve(group, &mut examined, step)
+        {
             self.wake(group, step);
         }
         examined
     }
 
-    /// Makes a group due if it has a job, and a member that may have a free window.
+    /// Makes a group due if it has a job and a member that may have a free window, or void declines.
     pub(super) fn wake(&mut self, group: &Group, step: &mut Step<'_>) {
-        if let Some(state) = self.groups.get(group)
-            && state.row.due.is_none()
-            && state.roster.candidates().next().is_some()
-            && (state.entries.ready_len() > 0 || !step.queues.is_empty(group))
-        {
+        let Some(state) = self.groups.get(group).filter(|it| it.row.due.is_none()) else {
+            return;
+        };
+        let may_lend = state.roster.candidates().next().is_some()
+            && (state.entries.ready_len() > 0 || !step.queues.is_empty(group));
+        if may_lend || !state.declines.withdrawn_by.is_empty() {
             self.set_due(group, true, step);
         }
     }

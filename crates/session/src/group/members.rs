@@ -295,11 +295,7 @@ impl Lender {
             .range(report.seen.saturating_add(1)..)
             .take_while(|_| is_new_generation);
         let unseen = Vec::from_iter(unseen.map(|(number, _)| (*number, Outcome::Unsent)));
-        let is_decline =
-            |(_, outcome): &(u64, Outcome)| matches!(outcome, Outcome::Declined { .. });
-        let withdraws = self.has_current_rules
-            && report.grants.is_some()
-            && (account.history.has_declined || report.outcomes.iter().any(is_decline));
+        let withdraws = self.has_current_rules && report.grants.is_some();
         if self.has_current_rules
             && account.member.status == Status::Stalled
             && !report.status.has_connection()
@@ -318,7 +314,7 @@ impl Lender {
             }
         });
         if withdraws {
-            self.withdraw_declines(id, step);
+            self.withdraw_declines(id, &report.outcomes, step);
         }
         for (number, outcome) in report.outcomes.into_iter().chain(unseen) {
             self.settle(id, number, outcome, step);

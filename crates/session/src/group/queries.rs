@@ -57,7 +57,7 @@ impl Lender {
     /// Returns when [`Self::lend`] has work next; at or before `now` if it has some left.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
-        if !self.due.is_empty() || !self.unparking.is_empty() || !self.withdrawing.is_empty() {
+        if !self.due.is_empty() || !self.unparking.is_empty() {
             return Some(Timestamp::ZERO);
         }
         let of_entry = self.timers.first().map(|(at, ..)| *at);

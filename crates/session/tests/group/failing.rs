@@ -239,3 +239,14 @@ fn no_healthy_job_dies_for_the_poison_in_its_batch() {
     let dead = Vec::from_iter(world.lender.dead(&group(0)).map(|(job, ..)| job));
     assert_eq!((dead, world.unfinished()), (vec![15, 30, 45, 60], 4));
 }
+
+#[test]
+fn other_groups_lend_while_withdrawn_declines_are_removed() {
+    let mut world = with_declined(3_000, 100, plain);
+    world.subscribe(0, 1, Qos::AtLeastOnce, false);
+    world.carry_reports(0, usize::MAX);
+    world.publish(1, Spec::default());
+    world.lend(10);
+    assert_eq!(world.lender.extent(&group(1)).lent, 1);
+    assert_eq!(world.lender.extent(&group(0)).lent, 0);
+}

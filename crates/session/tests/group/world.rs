@@ -13,7 +13,7 @@ use session::group::{
     Borrower, Death, Grant, Group, Input, Job, Lender, Loan, Loss, MemberId, Outcome, Output,
     Phase, Queues, Report, Row, Rows, Status,
 };
-use session::internal::{History, KeptBacklog};
+use session::internal::{Declines, History};
 
 /// How long after a change of its rights a worker asks for declined jobs to be kept.
 pub(crate) const KEEP: Duration = Duration::from_secs(8);
@@ -56,7 +56,7 @@ struct Store(BTreeMap<Group, VecDeque<Job>>, u64);
 
 impl Queues for Store {
     /// The model marks a dead letter with RETAIN.
-    fn is_dead_letter(&mut self, job: &Job) -> bool {
+    fn is_dead_letter(&mut self, _: &Group, job: &Job) -> bool {
         job.retain
     }
 
@@ -105,7 +105,7 @@ pub(crate) struct World {
     /// Written only as the outputs demand.
     rows: Rows,
     histories: BTreeMap<MemberId, History>,
-    kept_backlogs: BTreeMap<Group, KeptBacklog>,
+    group_declines: BTreeMap<Group, Declines>,
     has_current_rules: bool,
     /// Each job with each member that has declined it.
     declines: BTreeSet<(u64, MemberId)>,
@@ -160,7 +160,7 @@ impl World {
             store: Store::default(),
             rows: Rows::default(),
             histories: BTreeMap::new(),
-            kept_backlogs: BTreeMap::new(),
+            group_declines: BTreeMap::new(),
             has_current_rules: false,
             declines: BTreeSet::new(),
             lent_at: BTreeMap::new(),
@@ -272,7 +272,7 @@ impl World {
         if self.checks_rows {
             let mut restored = Lender::restore(self.rows.clone()).unwrap();
             if self.has_current_rules {
-                restored.restore_current_rules(self.histories.clone(), &self.kept_backlogs);
+                restored.restore_current_rules(self.histories.clone(), &self.group_declines);
             }
             assert_eq!(restored, self.lender);
         }
@@ -306,8 +306,11 @@ impl World {
         match row {
             Row::Group(group) => {
                 set(&mut rows.groups, Arc::clone(&group), lender.group(&group));
-                let kept = lender.kept_backlog(&group);
-                set(&mut self.kept_backlogs, group, kept.as_ref());
+                set(
+                    &mut self.group_declines,
+                    Arc::clone(&group),
+                    lender.declines(&group),
+                );
             }
             Row::Member(id) => {
                 set(&mut rows.members, id, lender.member(id));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use session::group::{Group, Lender, Member, MemberId, Rows};
-use session::internal::{History, KeptBacklog};
+use session::internal::{Declines, History};
 
 use super::borrowers::Hosted;
 use super::queues::GroupQueue;
@@ -19,7 +19,7 @@ use crate::model::paging::FREED_BODY;
 pub(in crate::machine) struct LenderRows {
     rows: Rows,
     histories: BTreeMap<MemberId, History>,
-    kept_backlogs: BTreeMap<Group, KeptBacklog>,
+    declines: BTreeMap<Group, Declines>,
 }
 
 impl Machine {
@@ -30,7 +30,7 @@ impl Machine {
             LendingKey::Group(group) => LendingRecord::Group(
                 *lender.group(group)?,
                 lending.declared.get(group).cloned().flatten(),
-                lender.kept_backlog(group),
+                lender.declines(group)?.clone(),
             ),
             LendingKey::Member(id) => {
                 let member = self.stored_member(lender.member(*id)?);
@@ -166,9 +166,8 @@ impl Machine {
                 self.lending.saved_report = status.last_report;
                 self.lending.status = Some(status);
             }
-            (LendingKey::Group(group), LendingRecord::Group(row, topic, kept)) => {
-                let kept = kept.map(|it| (Arc::clone(&group), it));
-                stored.kept_backlogs.extend(kept);
+            (LendingKey::Group(group), LendingRecord::Group(row, topic, declines)) => {
+                stored.declines.insert(Arc::clone(&group), declines);
                 if let Some(client_id) = group_queue_id(&group) {
                     let session = self
                         .session(&client_id)
@@ -231,7 +230,7 @@ impl Machine {
         if self.has(Feature::JobRules) {
             self.lending
                 .lender
-                .restore_current_rules(stored.histories, &stored.kept_backlogs);
+                .restore_current_rules(stored.histories, &stored.declines);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use session::BodyRef;
 use session::group::{
     BorrowerState, Death, Entry, Focus, Grant, GroupRow, Job, Member, MemberId, Phase, Policy, Seat,
 };
-use session::internal::{History, KeptBacklog, Turns};
+use session::internal::{Declines, History, KeptBacklog, Turns};
 
 use super::field::{
     client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow, present,
@@ -29,9 +29,15 @@ use crate::model::lending::{HostedState, LendingKey, LendingRecord, LendingStatu
 pub(super) fn encode_lending(record: &LendingRecord) -> Vec<u8> {
     match record {
         LendingRecord::Status(status) => lending_to_proto(status).encode_to_vec(),
-        LendingRecord::Group(row, topic, kept) => proto::GroupRecord {
-            kept_until_ms: kept.map(|it| it.until.as_millis()),
-            kept_end: kept.map_or(0, |it| it.end),
+        LendingRecord::Group(row, topic, declines) => proto::GroupRecord {
+            withdrawn_by: declines
+                .withdrawn_by
+                .iter()
+                .copied()
+                .map(member_id_to_proto)
+                .collect(),
+            kept_until_ms: declines.kept_backlog.map(|it| it.until.as_millis()),
+            kept_end: declines.kept_backlog.map_or(0, |it| it.end),
             is_declared: row.policy.is_kept,
             deliveries_max: row.policy.deliveries_max.map_or(0, NonZeroU32::get),
             turns: row.turns,
@@ -135,7 +141,11 @@ fn group_row_from_proto(record: proto::GroupRecord) -> Result<LendingRecord, Enc
         end: record.kept_end,
         until: Timestamp::from_millis(until),
     });
-    Ok(LendingRecord::Group(row, topic.transpose()?, kept))
+    let declines = Declines {
+        kept_backlog: kept,
+        withdrawn_by: all(record.withdrawn_by, member_id_from_proto)?,
+    };
+    Ok(LendingRecord::Group(row, topic.transpose()?, declines))
 }
 
 fn member_to_proto(
@@ -169,7 +179,6 @@ fn member_to_proto(
         has_failed_suspect: history.has_failed_suspect,
         has_declined: history.has_declined,
         has_kept_suspect: history.has_kept_suspect,
-        withdrawn_from: history.withdrawn_from.as_ref().map(|it| it.to_bytes()),
     }
 }
 
@@ -200,9 +209,6 @@ fn member_from_proto(record: proto::GroupMemberRecord) -> Result<LendingRecord, 
             ))
         })?,
     };
-    let withdrawn_from = record
-        .withdrawn_from
-        .map(|it| group_from_proto("GroupMemberRecord.withdrawn_from", it));
     let history = History {
         acknowledged_suspects: record.acknowledged_suspects,
         suspects: record.suspects.into_iter().collect(),
@@ -211,7 +217,6 @@ fn member_from_proto(record: proto::GroupMemberRecord) -> Result<LendingRecord, 
         has_failed_suspect: record.has_failed_suspect,
         has_declined: record.has_declined,
         has_kept_suspect: record.has_kept_suspect,
-        withdrawn_from: withdrawn_from.transpose()?,
     };
     Ok(LendingRecord::Member(
         member,

@@ -403,3 +403,36 @@ fn steps_queue_one_body_for_many_groups() {
     let bodies = keys.filter(|it| matches!(decode_key(it), Ok(StateKey::Body(_))));
     assert_eq!((world.backlog(), bodies.count()), (100, 1));
 }
+
+#[test]
+fn no_job_is_lent_to_a_member_whose_node_has_ended() {
+    let mut world = current(1);
+    world.declare(100, 0);
+    (0..20).for_each(|_| assert!(world.try_publish(Qos::ExactlyOnce, false, 0)));
+    world.run_leaders();
+    for worker in [4, 5] {
+        world.connect(worker, true, 20);
+        world.serve_connection(worker, 1);
+    }
+    // Each report has had the budget for one loan, and the failure has it for ending one member.
+    world.fail_node();
+    assert!(world.try_publish(Qos::ExactlyOnce, false, 0));
+    world.run_leaders();
+    assert_eq!((world.dropped.len(), world.backlog()), (2, 19));
+}
+
+#[test]
+fn a_dead_letter_that_is_published_to_its_original_topic_is_a_job_again() {
+    let mut world = current(1_000);
+    world.declare(100, 5);
+    let mut letter = message("t", "0", Qos::AtLeastOnce);
+    let name = codec::Utf8::try_from(crate::DEAD_LETTER_GROUP).unwrap();
+    letter.properties.user_properties.push((name.clone(), name));
+    assert!(world.try_publish_message(letter, false, 0));
+    for _ in 0..5 {
+        world.wait_s(1);
+        join(&mut world, 4, 1);
+        leave(&mut world, 4);
+    }
+    assert_eq!(world.machine(0).dead_jobs(10).len(), 1);
+}

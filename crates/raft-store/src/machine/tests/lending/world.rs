@@ -307,6 +307,20 @@ impl World {
 
     /// Returns whether a queue has taken the job.
     pub(super) fn try_publish(&mut self, qos: Qos, expires: bool, shard: usize) -> bool {
+        self.try_publish_message(
+            message("t", &self.jobs.len().to_string(), qos),
+            expires,
+            shard,
+        )
+    }
+
+    pub(super) fn try_publish_message(
+        &mut self,
+        message: Message,
+        expires: bool,
+        shard: usize,
+    ) -> bool {
+        let qos = message.qos;
         let zero = self.machine(0);
         let is_for_all = zero.has(Feature::JobRules)
             && self.machine(1).is_lending()
@@ -316,7 +330,7 @@ impl World {
             client_id: client("p"),
             epoch: None,
             filter: TopicFilter::clone(&group),
-            message: message("t", &self.jobs.len().to_string(), qos),
+            message,
             expires_in_ms: expires.then_some(2_000),
         };
         self.jobs.push((qos, expires));

@@ -8,7 +8,7 @@ use session::group::{
     BorrowerState, Death, Entry, Focus, Grant, Group, GroupRow, Job, Member, MemberId, Outcome,
     Phase, Policy, Report, Seat, Status,
 };
-use session::internal::{History, KeptBacklog, Turns};
+use session::internal::{Declines, History, KeptBacklog, Turns};
 
 use super::*;
 use crate::model::command::Targets;
@@ -86,22 +86,17 @@ fn hosted_state() -> impl Strategy<Value = HostedState> {
 }
 
 fn history() -> impl Strategy<Value = History> {
-    (
-        any::<(u32, [u64; 2], Option<u64>, [bool; 4])>(),
-        option::of(group()),
-    )
-        .prop_map(
-            |((count, suspects, until, flags), withdrawn_from)| History {
-                acknowledged_suspects: count,
-                suspects: suspects.into(),
-                counted_until: until.map(Timestamp::from_millis),
-                has_failed: flags[0],
-                has_failed_suspect: flags[1],
-                has_declined: flags[2],
-                has_kept_suspect: flags[3],
-                withdrawn_from,
-            },
-        )
+    any::<(u32, [u64; 2], Option<u64>, [bool; 4])>().prop_map(|(count, suspects, until, flags)| {
+        History {
+            acknowledged_suspects: count,
+            suspects: suspects.into(),
+            counted_until: until.map(Timestamp::from_millis),
+            has_failed: flags[0],
+            has_failed_suspect: flags[1],
+            has_declined: flags[2],
+            has_kept_suspect: flags[3],
+        }
+    })
 }
 
 fn loan() -> impl Strategy<Value = SentLoan> {
@@ -310,17 +305,26 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         });
     prop_oneof![
         shard_status.prop_map(|it| (LendingKey::Status, LendingRecord::Status(it))),
-        (group(), group_row, option::of(topic())).prop_map(|(group, row, topic)| (
-            LendingKey::Group(group),
-            LendingRecord::Group(
-                row,
-                topic,
-                row.due.map(|end| KeptBacklog {
-                    end,
-                    until: Timestamp::from_millis(row.turns)
-                })
-            )
-        )),
+        (
+            group(),
+            group_row,
+            option::of(topic()),
+            option::of(member_id())
+        )
+            .prop_map(|(group, row, topic, member)| (
+                LendingKey::Group(group),
+                LendingRecord::Group(
+                    row,
+                    topic,
+                    Declines {
+                        kept_backlog: row.due.map(|end| KeptBacklog {
+                            end,
+                            until: Timestamp::from_millis(row.turns)
+                        }),
+                        withdrawn_by: member.into_iter().collect()
+                    }
+                )
+            )),
         (member_id(), member(), option::of(holder()), history()).prop_map(
             |(id, it, holder, history)| (
                 LendingKey::Member(id),
