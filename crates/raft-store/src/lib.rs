@@ -102,7 +102,7 @@ pub use model::encoding::{BATCH_FORMAT, decode_message, encode_command, encode_m
 pub use model::feature::Feature;
 pub use model::ids::{ConnectionId, Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 pub use model::lending::{
-    DEAD_LETTER_GROUP, Declaration, GroupCommand, Joiner, LoanBody, SentLoan, every_group,
+    DEAD_LETTER_ORIGIN, Declaration, GroupCommand, Joiner, LoanBody, SentLoan, every_group,
     is_every_group,
 };
 pub use model::member_table::{Member, MemberTable};

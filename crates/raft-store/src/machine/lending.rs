@@ -209,7 +209,6 @@ impl Machine {
         let has_seat_rows = self.has(Feature::SeatRows);
         let mut backlogs = Backlogs {
             queues: &self.lending.queues,
-            dead_letter_topics: &self.lending.declared,
             budget: &mut self.budget,
             sessions: &mut self.sessions,
             segments: &mut self.segments,

@@ -10,8 +10,8 @@ use session::internal::{Declines, History, Turns};
 use crate::model::command::Targets;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
 
-/// The user property that names the group in which a job has died, and so marks a dead letter.
-pub const DEAD_LETTER_GROUP: &str = "holdfast-group";
+/// The user property that names the topic on which a job has died, and so marks a dead letter.
+pub const DEAD_LETTER_ORIGIN: &str = "holdfast-topic";
 
 /// Returns the filter that represents every group that matches a message. Shard 0
 /// then finds the groups, so that the message is logged once. Requires cluster version 9.

@@ -181,6 +181,6 @@ impl Lender {
     /// Returns whether a job is a dead letter, which stays queued however it fails.
     pub(super) fn is_dead_letter(&self, group: &Group, position: u64, step: &mut Step<'_>) -> bool {
         let entry = self.entry(group, position);
-        self.has_current_rules && entry.is_some_and(|it| step.queues.is_dead_letter(group, &it.job))
+        self.has_current_rules && entry.is_some_and(|it| step.queues.is_dead_letter(&it.job))
     }
 }

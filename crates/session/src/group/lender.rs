@@ -29,7 +29,7 @@ pub trait Queues {
     }
 
     /// Returns whether a job is the dead letter of another job.
-    fn is_dead_letter(&mut self, _group: &Group, _job: &Job) -> bool {
+    fn is_dead_letter(&mut self, _job: &Job) -> bool {
         false
     }
 }

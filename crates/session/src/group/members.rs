@@ -302,6 +302,10 @@ impl Lender {
         {
             self.await_return(id, step);
         }
+        // Before the grants, so that no decline stays in a group that the member leaves.
+        if withdraws {
+            self.withdraw_declines(id, &report.outcomes, step);
+        }
         // Before the outcomes, so that a group that the member has left can end with its last loan.
         for (group, grant) in report.grants.into_iter().flat_map(|(_, it)| it) {
             self.set_grant(id, &group, grant, step);
@@ -313,9 +317,6 @@ impl Lender {
                 member.last = report.seen;
             }
         });
-        if withdraws {
-            self.withdraw_declines(id, &report.outcomes, step);
-        }
         for (number, outcome) in report.outcomes.into_iter().chain(unseen) {
             self.settle(id, number, outcome, step);
         }

@@ -250,3 +250,14 @@ fn other_groups_lend_while_withdrawn_declines_are_removed() {
     assert_eq!(world.lender.extent(&group(1)).lent, 1);
     assert_eq!(world.lender.extent(&group(0)).lent, 0);
 }
+
+#[test]
+fn a_member_that_subscribes_again_gets_the_jobs_that_it_declined() {
+    let mut world = with_declined(20, 100, plain);
+    world.unsubscribe(0, 0);
+    world.carry_all();
+    world.deny(0, None);
+    world.subscribe(0, 0, Qos::AtLeastOnce, false);
+    world.drain();
+    assert_eq!(world.workers[0].received.len(), 20);
+}

@@ -56,7 +56,7 @@ struct Store(BTreeMap<Group, VecDeque<Job>>, u64);
 
 impl Queues for Store {
     /// The model marks a dead letter with RETAIN.
-    fn is_dead_letter(&mut self, _: &Group, job: &Job) -> bool {
+    fn is_dead_letter(&mut self, job: &Job) -> bool {
         job.retain
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use codec::{ClientId, Message, Utf8};
 use raft_store::model::command::Targets;
 use raft_store::{
-    Command, DEAD_LETTER_GROUP, DeadJob, Debtor, Feature, GroupCommand, Machine, Response, Shard,
+    Command, DEAD_LETTER_ORIGIN, DeadJob, Debtor, Feature, GroupCommand, Machine, Response, Shard,
     ShardId, group_queue_id,
 };
 use session::group::Death;
@@ -168,8 +168,8 @@ fn dead_letter(job: &Message, dead: &DeadJob) -> Message {
         Death::Declined => "declined",
     };
     let added = [
-        ("holdfast-topic", job.topic.as_str()),
-        (DEAD_LETTER_GROUP, dead.group.as_str()),
+        (DEAD_LETTER_ORIGIN, job.topic.as_str()),
+        ("holdfast-group", dead.group.as_str()),
         ("holdfast-reason", reason),
     ];
     let added = added

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use codec::{ClientId, SubscriptionIdentifier, TopicName};
+use codec::{ClientId, SubscriptionIdentifier};
 use session::group::{Group, Input, Job, Loss, MemberId, Policy, Queues};
 use session::{Body, Delivery, QueueOverflow};
 
@@ -18,7 +18,7 @@ use crate::machine::steps::WorkBudget;
 use crate::machine::{Machine, SessionRecord, group_queue_id, is_group_queue};
 use crate::model::command::Effect;
 use crate::model::feature::Feature;
-use crate::model::lending::{DEAD_LETTER_GROUP, Declaration, LendingKey};
+use crate::model::lending::{DEAD_LETTER_ORIGIN, Declaration, LendingKey};
 use crate::model::paging::EndedQueue;
 use crate::model::state::StateKey;
 
@@ -44,7 +44,6 @@ pub(in crate::machine) enum Bounded {
 /// The queues during one call of the lender.
 pub(super) struct Backlogs<'a> {
     pub(super) queues: &'a BTreeMap<Group, GroupQueue>,
-    pub(super) dead_letter_topics: &'a BTreeMap<Group, Option<TopicName>>,
     pub(super) budget: &'a mut WorkBudget,
     pub(super) sessions: &'a mut SessionTable<SessionRecord>,
     pub(super) segments: &'a mut Segments,
@@ -61,18 +60,7 @@ impl Queues for Backlogs<'_> {
         }
     }
 
-    fn is_dead_letter(&mut self, group: &Group, job: &Job) -> bool {
-        let Some((_, filter)) = group.share() else {
-            return false;
-        };
-        // Few groups receive dead letters, and only those have to read the body.
-        let mut topics = self.dead_letter_topics.values().flatten();
-        if !topics
-            .clone()
-            .any(|topic| router::covers(filter.as_str(), topic.as_str()))
-        {
-            return false;
-        }
+    fn is_dead_letter(&mut self, job: &Job) -> bool {
         self.budget
             .spend(1 + u64::from(job.body.size_bytes / READ_BYTES_PER_UNIT));
         let Some(message) = self.bodies.message(job.body.id) else {
@@ -80,8 +68,8 @@ impl Queues for Backlogs<'_> {
         };
         // A letter that is published to its original topic again is a job, although it has the property.
         let mut properties = message.properties.user_properties.iter();
-        topics.any(|topic| *topic == message.topic)
-            && properties.any(|(name, _)| name.as_str() == DEAD_LETTER_GROUP)
+        let origin = properties.rfind(|(name, _)| name.as_str() == DEAD_LETTER_ORIGIN);
+        origin.is_some_and(|(_, topic)| topic.as_str() != message.topic.as_str())
     }
 
     fn end(&self, group: &Group) -> u64 {

@@ -426,8 +426,11 @@ fn a_dead_letter_that_is_published_to_its_original_topic_is_a_job_again() {
     let mut world = current(1_000);
     world.declare(100, 5);
     let mut letter = message("t", "0", Qos::AtLeastOnce);
-    let name = codec::Utf8::try_from(crate::DEAD_LETTER_GROUP).unwrap();
-    letter.properties.user_properties.push((name.clone(), name));
+    let name = codec::Utf8::try_from(crate::DEAD_LETTER_ORIGIN).unwrap();
+    letter
+        .properties
+        .user_properties
+        .push((name, "t".try_into().unwrap()));
     assert!(world.try_publish_message(letter, false, 0));
     for _ in 0..5 {
         world.wait_s(1);
