@@ -294,6 +294,7 @@ impl Replica {
         // A busy state machine is about to get the time of an entry.
         if let Some(mut state) = self.state.try_lock() {
             state.machine.estimate_time(now);
+            self.clock.expect_entry(state.machine.idle_until());
         }
     }
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use codec::Timestamp;
+use codec::{Message, Timestamp};
 
 use super::Machine;
 use crate::model::command::Command;
@@ -29,8 +29,9 @@ pub(super) struct Idle {
 impl Machine {
     /// Ends the idle time, unless an idle cluster proposes such a command by itself.
     pub(super) fn note_activity(&mut self, command: &Command) {
-        let is_lasting_value = matches!(command, Command::SetRetained(set)
-            if set.message.properties.message_expiry_interval.is_none());
+        let is_lasting = |message: &Message| message.properties.message_expiry_interval.is_none();
+        let is_lasting_value = matches!(command, Command::SetRetained(set) if is_lasting(&set.message))
+            || matches!(command, Command::Publish(it) if it.message.topic.starts_with_dollar() && is_lasting(&it.message));
         if !is_lasting_value && !matches!(command, Command::Barrier | Command::Compare) {
             self.idle.since = self.time;
         }
@@ -45,6 +46,14 @@ impl Machine {
             None => self.time.since(self.idle.since) / IDLE_DIVISOR,
         };
         now >= self.time.plus(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)) && self.waits_for_time()
+    }
+
+    /// Returns a time shortly before the leader's next entry in an idle log. It is that of the last entry
+    /// unless the log has been idle for long.
+    #[must_use]
+    pub fn idle_until(&self) -> Timestamp {
+        let interval = (self.time.since(self.idle.since) / IDLE_DIVISOR).min(INTERVAL_MAX);
+        self.time.plus(interval.saturating_sub(INTERVAL_MIN))
     }
 
     /// Returns whether any session expiry, message expiry or will is waiting for shard time to

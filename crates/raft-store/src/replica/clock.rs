@@ -54,6 +54,9 @@ struct Anchor {
     applied: Timestamp,
     /// How long this node has served clients since then.
     served: Duration,
+    /// When an idle leader logs the time next. A restarted node does not know how long it had served, but it
+    /// would have applied an entry by then.
+    idle_until: Timestamp,
     /// The leader id under which this node last offered a time. A term may have two successive
     /// leaders.
     offered: Option<LeaderId>,
@@ -77,7 +80,12 @@ impl Anchor {
     }
 
     fn latest(&self) -> Timestamp {
-        self.applied.plus(self.served).plus(TAKEOVER_GAP_MAX)
+        let served_from = if self.resumed {
+            self.applied.max(self.idle_until)
+        } else {
+            self.applied
+        };
+        served_from.plus(self.served).plus(TAKEOVER_GAP_MAX)
     }
 
     fn unbounded_time(&self, now: Duration) -> Timestamp {
@@ -104,6 +112,14 @@ impl ShardClock {
         anchor.served = anchor.served.saturating_add(time);
     }
 
+    /// Records the time until which the log may stay without an entry although the cluster serves.
+    pub(crate) fn expect_entry(&self, idle_until: Timestamp) {
+        let mut anchor = self.lock();
+        if !anchor.resumed || idle_until > anchor.idle_until {
+            anchor.idle_until = idle_until;
+        }
+    }
+
     /// Resumes the clock of an earlier process. `applied_by` is the leader of the last entry in the
     /// tables.
     pub(crate) fn resume(&self, kept: KeptClock, applied_by: Option<LeaderId>) {
@@ -118,6 +134,7 @@ impl ShardClock {
             at: anchor.at?,
             term: anchor.leader.map_or(0, |leader| leader.term),
             applied: anchor.applied,
+            idle_until: anchor.idle_until,
         })
     }
 
@@ -190,6 +207,7 @@ impl ShardClock {
             anchor.set(kept.time, kept.at);
             anchor.leader = kept.leader();
             anchor.resumed = true;
+            anchor.idle_until = kept.idle_until;
         }
     }
 
@@ -326,6 +344,7 @@ mod tests {
             at: seconds(at_s),
             term,
             applied: at(time_s),
+            idle_until: Timestamp::ZERO,
         }
     }
 
@@ -358,6 +377,20 @@ mod tests {
         assert_eq!(clock.leader_time_at(leader(2), seconds(3605)), at(111));
         clock.observe_at(at(111), leader(2), seconds(3605));
         assert_eq!(clock.leader_time_at(leader(2), seconds(3606)), at(112));
+    }
+
+    #[test]
+    fn a_crashed_leader_keeps_the_minutes_since_the_last_entry_of_an_idle_log() {
+        let before = ShardClock::default();
+        before.observe_at(at(100), leader(1), seconds(5));
+        before.expect_entry(at(395));
+        for (now_s, wanted_s) in [(245, 340), (3_605, 405)] {
+            let clock = restarted(at(100), 1, before.kept().unwrap(), now_s);
+            assert_eq!(
+                clock.leader_time_at(leader(2), seconds(now_s)),
+                at(wanted_s)
+            );
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! deadlines are late rather than early.
 //!
 //! `data_dir/clocks` is text: `clocks 1`, the boot id, and a line
-//! `SHARD TIME_MS AT_MS TERM APPLIED_MS` per shard. It is replaced atomically and never synced,
+//! `SHARD TIME_MS AT_MS TERM APPLIED_MS [IDLE_UNTIL_MS]` per shard. It is replaced atomically and never synced,
 //! because it need not survive a reboot. An unreadable file is treated as missing.
 
 use std::collections::BTreeMap;
@@ -40,6 +40,8 @@ pub(crate) struct KeptClock {
     pub(crate) term: u64,
     /// The last time that was applied.
     pub(crate) applied: Timestamp,
+    /// When an idle leader would have logged the time next.
+    pub(crate) idle_until: Timestamp,
 }
 
 impl KeptClock {
@@ -108,7 +110,11 @@ fn render(clocks: &KeptClocks, boot: &str) -> String {
         let (time_ms, applied_ms) = (clock.time.as_millis(), clock.applied.as_millis());
         let (shard, term) = (shard.0, clock.term);
         // Writing to a string does not fail.
-        writeln!(text, "{shard} {time_ms} {at_ms} {term} {applied_ms}").ok();
+        write!(text, "{shard} {time_ms} {at_ms} {term} {applied_ms}").ok();
+        if clock.idle_until > clock.applied {
+            write!(text, " {}", clock.idle_until.as_millis()).ok();
+        }
+        text.push('\n');
     }
     text
 }
@@ -132,6 +138,7 @@ fn parse_line(line: &str) -> Option<(ShardId, KeptClock)> {
         at: Duration::from_millis(number()?),
         term: number()?,
         applied: Timestamp::from_millis(number()?),
+        idle_until: Timestamp::from_millis(fields.next().unwrap_or("0").parse().ok()?),
     };
     fields.next().is_none().then_some((shard, clock))
 }
@@ -146,6 +153,7 @@ mod tests {
             at: Duration::from_secs(seconds),
             term: seconds,
             applied: Timestamp::from_millis(seconds * 1000),
+            idle_until: Timestamp::ZERO,
         };
         (0..3)
             .map(|shard| (ShardId(shard), clock(7 + u64::from(shard))))
@@ -207,6 +215,7 @@ mod tests {
             at: Duration::from_nanos(1_000_001),
             term: 1,
             applied: Timestamp::ZERO,
+            idle_until: Timestamp::ZERO,
         };
         let text = render(&[(ShardId(0), clock)].into(), "boot");
         assert!(text.ends_with("\n0 0 2 1 0\n"), "{text}");
