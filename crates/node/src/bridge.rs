@@ -59,8 +59,6 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const QUEUES_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest delay before the next attempt while a message is suspected of closing the connection.
 const SUSPECT_DELAY_MAX: Duration = Duration::from_secs(4);
-/// After this many failed attempts to release the packet identifiers, a clean start removes them.
-const RELEASES_MAX: u32 = 3;
 
 /// One direction of a bridge.
 struct BridgeTask {
@@ -82,8 +80,6 @@ struct Attempts {
     suspicion: Suspicion,
     /// Consecutive connections that ended right after retained messages were sent again.
     failed_resends: u32,
-    /// Consecutive connections that ended while packet identifiers were released.
-    failed_releases: u32,
     /// The retained messages that the remote broker is known to have received.
     confirmed: Versions,
 }
@@ -266,7 +262,7 @@ impl BridgeTask {
         // A clean start would discard the incoming queue.
         let receives =
             record.shares_connection(bridge) && bridge.topics_going(Direction::In).next().is_some();
-        let clean_start = is_new && (!receives || attempts.failed_releases >= RELEASES_MAX);
+        let clean_start = is_new && !receives;
         let client_id = record.remote_client_id(bridge, self.direction);
         let connect = remote::connect_packet(bridge, &client_id, clean_start)?;
         let mut remote = Remote::open(bridge, connect, &mut attempts.url).await?;
@@ -276,10 +272,10 @@ impl BridgeTask {
             .any(|it| it.qos == Qos::ExactlyOnce)
             && remote.limits(bridge).max_qos == Qos::ExactlyOnce;
         if is_new && !clean_start && has_qos_2 && remote.link.connack.session_present {
-            attempts.failed_releases = attempts.failed_releases.saturating_add(1);
-            remote.link.release_all().await?;
+            remote.link.release_all().await.inspect_err(|_| {
+tracing::warn!(bridge = %bridge.name, "failed to release the packet IDs of the remote session; if this keeps failing, send at QoS 1, or remove exact_client_id");
+})?;
         }
-        attempts.failed_releases = 0;
         Ok(remote)
     }
 

@@ -226,3 +226,28 @@ async fn a_new_bridge_keeps_the_queue_of_its_predecessor_but_not_its_packet_ids(
     assert_eq!(inside.take_message().await.payload, "queued");
     assert_eq!(outside.take_message().await.payload, "up");
 }
+
+#[tokio::test]
+async fn a_bridge_that_cannot_release_packet_ids_never_discards_the_remote_queue() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    let name = "a_bridge_that_cannot_release_packet_ids_never_discards_the_remote_queue";
+    let remote = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let keys = "version = \"3.1.1\"\nexact_client_id = \"pump-7\"";
+    let _local = bridged(
+        name,
+        remote.local_addr().unwrap(),
+        &["up out 2", "down in 2"],
+        keys,
+    )
+    .await;
+    for attempt in 1..=4 {
+        let (mut socket, _) = remote.accept().await.unwrap();
+        let mut bytes = [0; 256];
+        assert!(socket.read(&mut bytes).await.unwrap() > 9);
+        assert_eq!(bytes[9] & 0x02, 0, "Clean Session in attempt {attempt}");
+        // CONNACK with Session Present. The connection ends at the first PUBREL.
+        socket.write_all(&[0x20, 2, 1, 0]).await.unwrap();
+        assert_eq!(socket.read_u8().await.unwrap(), 0x62);
+    }
+}
