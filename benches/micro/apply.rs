@@ -96,6 +96,7 @@ impl Bench {
                     ..wire::message()
                 },
                 retained_version: None,
+                logging: None,
             })));
     }
 

@@ -6,6 +6,8 @@ mod failing_jobs;
 mod former_wills;
 mod group_queues;
 mod input;
+mod known_faults;
+mod logged_messages;
 mod packet_order;
 mod rejected_packets;
 mod retained;

@@ -4,4 +4,5 @@ mod earlier_releases;
 mod finalize;
 mod migration;
 mod rolling_groups;
+mod rolling_retained;
 pub(crate) mod rolling_upgrade;

@@ -40,6 +40,7 @@ pub mod sender;
 pub mod shards;
 pub mod shim;
 pub mod skip;
+pub mod states;
 #[cfg(test)]
 mod stub;
 pub mod summary;

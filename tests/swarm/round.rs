@@ -5,13 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use testkit::link::TICK;
+use testkit::states::States;
 use testkit::{Cluster, ClusterOptions, let_pass, wait_until};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::timeout;
 
 use crate::balance::PACKET_BYTES_MAX;
 use crate::stage::{Phase, Stage};
-use crate::verdict::Violation;
+use crate::verdict::{Rule, Violation};
 use crate::workload::{FaultKind, Limit, Workload};
 use crate::{application, consumer, drain, faults, operator, publisher};
 
@@ -21,6 +22,9 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(90);
 const PAUSED_AFTER: Duration = Duration::from_millis(1_500);
 /// The longest that publishing the backlogs may take.
 const FILL_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The longest that retained values may take to reach their subscribers after the drain.
+const STATES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a round.
 #[derive(Debug, Default)]
@@ -62,6 +66,8 @@ async fn round(workload: Workload) -> Outcome {
     let elections = drain::elections(&cluster).await;
     fill(&stage).await;
     stage.phase.set(Phase::Run(stage.now()));
+    let mut states = can_watch_states(&stage.workload)
+        .then(|| States::start(cluster.mqtt_from(1), stage.workload.seed));
     let run = async {
         tokio::join!(
             faults::inject(&stage, &mut cluster),
@@ -73,7 +79,11 @@ async fn round(workload: Workload) -> Outcome {
         .await
         .expect("the faults heal, and the operator's requests succeed");
     stage.phase.set(Phase::Drain);
-    let violations = drain::settle(&stage, &cluster, &elections).await;
+    if let Some(states) = &mut states {
+        states.stop_writing();
+    }
+    let mut violations = drain::settle(&stage, &cluster, &elections).await;
+    violations.extend(compare_states(states, &cluster, stage.workload.seed).await);
     while let Some(client) = clients.try_join_next() {
         client.expect("no client panics");
     }
@@ -90,6 +100,46 @@ async fn round(workload: Workload) -> Outcome {
         outcome.failure = Some(keep_evidence(&stage, &cluster, &violations).await);
     }
     outcome
+}
+
+/// Returns whether the subscribers of retained values are owed all of them while the faults run.
+fn can_watch_states(workload: &Workload) -> bool {
+    let fills_disk = |kind| matches!(kind, FaultKind::FillDisk(_) | FaultKind::FillAllDisks(_));
+    workload.settings.limit.is_none() && !workload.faults.iter().any(|it| fills_disk(it.kind))
+}
+
+/// Compares the last values of the subscribers with the stored ones. A round with limits or full disks writes
+/// the values only now, and is excused if a limit drops one.
+async fn compare_states(
+    running: Option<States>,
+    cluster: &Cluster,
+    seed: u64,
+) -> Option<Violation> {
+    let at_limits = async || {
+        let mut dropped =
+            operator::counters(cluster, "holdfast_messages_dropped_total", "reason").await;
+        (dropped.remove("queue_full"), dropped.remove("disk"))
+    };
+    let (is_limited, before) = (running.is_none(), at_limits().await);
+    let mut states = running.unwrap_or_else(|| States::start(cluster.mqtt_from(1), seed));
+    if is_limited {
+        let_pass(10 * TICK).await;
+        states.stop_writing();
+    }
+    let deadline = tokio::time::Instant::now() + STATES_TIMEOUT;
+    loop {
+        let text = states.agree(20 * TICK).await.err()?;
+        if is_limited && at_limits().await != before {
+            return None;
+        }
+        if tokio::time::Instant::now() > deadline {
+            return Some(Violation {
+                rule: Rule::Stale,
+                recipients: Vec::new(),
+                text,
+            });
+        }
+    }
 }
 
 fn options(workload: &Workload) -> ClusterOptions {

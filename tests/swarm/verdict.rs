@@ -21,6 +21,8 @@ pub(crate) enum Rule {
     Duplicate,
     Order,
     Corrupt,
+    /// A connected subscriber's last value on a retained topic is not the stored one.
+    Stale,
     /// A persistent session vanished.
     SessionLost,
     /// The broker ended a connection without a cause.

@@ -26,6 +26,7 @@ mod inbox;
 mod intake;
 mod keep_alive;
 mod lifecycle;
+mod logged;
 mod login;
 mod membership;
 pub(crate) mod negotiated;
@@ -42,8 +43,11 @@ mod recheck;
 mod refusal;
 mod release;
 mod retained;
+mod route_choice;
+mod routing;
 mod session_store;
 mod subscribe;
+mod takeover;
 mod topic_aliases;
 mod wire;
 
@@ -69,6 +73,7 @@ use crate::connection::pending::{ParkedPublishes, PendingPublishes};
 use crate::connection::queue_overhead::QueueOverhead;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::retained::RetainedReads;
+use crate::connection::routing::Routing;
 use crate::connection::session_store::SessionStore;
 use crate::connection::subscribe::PendingSubscriptions;
 use crate::connection::topic_aliases::{Aliases, InboundAliases, OutboundAliases};
@@ -106,7 +111,11 @@ pub(crate) struct Connection {
     sender: Sender,
     /// Inbound PUBLISHes that are not yet acknowledged.
     publishes: PendingPublishes,
-    /// Retained PUBLISHes that are being stored, in order.
+    /// Keeps the client's messages in order across their routes.
+    routing: Routing,
+    /// Whether queued messages may be older than those that a subscription now gets at QoS 0.
+    has_lowered_qos: bool,
+    /// Below cluster version 9: retained PUBLISHes that are being stored, in order.
     parked: ParkedPublishes,
     /// SUBSCRIBEs and UNSUBSCRIBEs that are not yet acknowledged.
     subscriptions: PendingSubscriptions,
@@ -152,6 +161,8 @@ impl Connection {
                 inbound: InboundAliases::default(),
                 outbound: OutboundAliases::new(client.topic_alias_maximum.min(topic_alias_max)),
             },
+            routing: Routing::new(broker.shards.count()),
+            has_lowered_qos: false,
             broker,
             local,
             wire,
@@ -229,6 +240,8 @@ impl Connection {
         self.refresh_policy()?;
         self.take_mail()?;
         self.continue_recheck();
+        self.follow_forwarding();
+        self.retry_waiting();
         self.take_packets()?;
         let mut held = self.broker.lease.is_held();
         if held {

@@ -1,6 +1,7 @@
 //! In-memory message delivery: local connections, routes to shards and peers, and the queues
 //! between them.
 
+pub(crate) mod ahead_of_log;
 pub(crate) mod backlog;
 pub(crate) mod budget;
 pub(crate) mod connect_order;
@@ -12,6 +13,7 @@ pub(crate) mod incarnation;
 pub(crate) mod mail;
 pub(crate) mod mailbox;
 pub(crate) mod member_load;
+pub(crate) mod newest;
 pub(crate) mod paused_publishers;
 pub(crate) mod peer_stream;
 pub(crate) mod peer_streams;

@@ -32,6 +32,7 @@
 //! | `order` | QoS 2 order across a change between persistent and transient sessions |
 //! | `wills`, `presence` | storing, scheduling and publishing wills; presence events, stored as wills |
 //! | `retained`, `retained_store` | versioned retained messages; their index and cache |
+//! | `logged`, `at_most_once` | messages that one entry stores and delivers; subscriptions at QoS 0 |
 //! | `retained_read` | reads of retained messages for new subscriptions |
 //! | `bodies` | message bodies, in memory or on disk |
 //! | `storage`, `load`, `tables` | the state to and from keys and records; reads on demand |
@@ -48,7 +49,7 @@ use std::sync::Arc;
 
 use codec::{ClientId, Timestamp, Utf8};
 use router::{Match, SubscriptionIndex};
-use session::{Output, Session};
+use session::{Body, Output, Session};
 
 use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{Command, Effect, Refusal, Response, Responses};
@@ -60,6 +61,7 @@ use crate::model::settings::Settings;
 use crate::model::state::{StateKey, Widening};
 
 mod applied;
+mod at_most_once;
 mod bodies;
 mod catch_up;
 mod digest;
@@ -76,6 +78,7 @@ mod internal_queues;
 mod legacy;
 mod lending;
 mod load;
+mod logged;
 mod members;
 mod order;
 mod outbox;
@@ -135,6 +138,7 @@ use epoch_times::EpochTimes;
 use fan_out::FanOuts;
 use handover::TakenFrom;
 use idle::Idle;
+use incarnations::Admission;
 use lending::Lending;
 use outbox::Outbox;
 use retained_read::RetainedRead;
@@ -154,6 +158,7 @@ pub struct Machine {
     time: Timestamp,
     idle: Idle,
     next_epoch: u64,
+    first_served_epoch: Option<Epoch>,
     epoch_times: EpochTimes,
     next_version: u64,
     next_rotation: u64,
@@ -203,6 +208,8 @@ pub struct Machine {
     /// commands.
     matches: Vec<Match<ClientId>>,
     outputs: Vec<Output>,
+    /// The bodies that the current batch has sent at QoS 0, so that each is read once.
+    sent_contents: BTreeMap<u64, Body>,
     /// Whether the last entry requested a replica comparison.
     is_compared: bool,
 }
@@ -250,13 +257,6 @@ struct SessionRecord {
     is_changed: bool,
 }
 
-/// Whether a batch is applied, treated as a duplicate, or refused.
-enum Admission {
-    Apply,
-    Repeat(Responses),
-    Refuse(Refusal),
-}
-
 impl Machine {
     /// Creates a shard with no applied entries.
     #[must_use]
@@ -267,6 +267,7 @@ impl Machine {
             time: Timestamp::ZERO,
             idle: Idle::default(),
             next_epoch: 1,
+            first_served_epoch: None,
             epoch_times: EpochTimes::default(),
             next_version: 1,
             next_rotation: 0,
@@ -300,6 +301,7 @@ impl Machine {
             is_unannounced: false,
             matches: Vec::new(),
             outputs: Vec::new(),
+            sent_contents: BTreeMap::new(),
             is_compared: false,
         }
     }
@@ -333,6 +335,7 @@ impl Machine {
                 .map(|_| Response::Refused(refusal))
                 .collect(),
         };
+        self.sent_contents.clear();
         Applied {
             answers,
             effects,
@@ -346,32 +349,6 @@ impl Machine {
     #[must_use]
     pub fn time(&self) -> Timestamp {
         self.time
-    }
-
-    /// Decides whether a batch is new, a duplicate, or from an incarnation that has ended.
-    fn admit(&mut self, batch: &Batch, effects: &mut Vec<Effect>) -> Admission {
-        let (node, incarnation) = match batch.proposer {
-            ProposerId::Node { node, incarnation } => (node, incarnation),
-            ProposerId::Outbox { .. } | ProposerId::Idempotent => return Admission::Apply,
-        };
-        let known = self.nodes.get(&node).map(|known| known.incarnation);
-        if known.is_none_or(|known| known < incarnation) {
-            self.begin_incarnation(node, incarnation, effects);
-        }
-        let Some(record) = self.nodes.get(&node) else {
-            return Admission::Refuse(Refusal::Malformed);
-        };
-        if record.incarnation > incarnation || record.down {
-            return Admission::Refuse(Refusal::StaleIncarnation);
-        }
-        if let Some(answers) = record.answers_to(batch.sequence) {
-            return Admission::Repeat(Arc::clone(answers));
-        }
-        // An older batch is a late duplicate. One after a gap is sent again after its predecessor.
-        if batch.sequence != record.last_sequence.saturating_add(1) {
-            return Admission::Refuse(Refusal::Malformed);
-        }
-        Admission::Apply
     }
 
     /// Applies each command, and caches the responses if the stream is numbered.
@@ -481,7 +458,7 @@ impl Machine {
             Command::DeclareSink(sink) => self.declare_sink(&sink, effects),
             Command::MoveShared(order) => self.move_shared(&order, effects),
             Command::SetWindow(set) => self.set_window(&set, effects),
-            Command::Fence { client_id, epoch } => self.fence(client_id, epoch),
+            Command::Fence { client_id, epoch } => self.fence(client_id, epoch, effects),
             Command::FenceEnd { client_id, epoch } => self.fence_end(&client_id, epoch),
             Command::TakeOutbox(taken) => self.take_outbox(taken, effects),
             Command::Taken {

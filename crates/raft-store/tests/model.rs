@@ -112,6 +112,7 @@ fn nonsense_of_outboxes(message: &Message) -> Vec<Command> {
         body,
         expires_in_ms: Some(u64::MAX),
         share: None,
+        logging: None,
     };
     let take = |first, count| {
         let items = vec![item.clone(); count];
@@ -155,6 +156,7 @@ fn nonsense_of_messages(message: &Message) -> Vec<Command> {
                 shared: vec![(share.clone(), OutboxTarget::Unplaced)],
             },
             payload: None,
+            logging: None,
         }),
         Command::PublishShared(command::PublishShared {
             client_id: client_id.clone(),

@@ -344,7 +344,9 @@ async fn a_proposer_is_answered_when_its_batch_comes_in_a_snapshot() {
         let proposer = Arc::clone(&proposer);
         Arc::new(move |_, index, applied: &[Applied]| {
             for applied in applied {
-                drop(proposer.on_applied(index, applied));
+                for (waiter, response) in proposer.take_responses(applied) {
+                    proposer.respond(index, waiter, response);
+                }
             }
         })
     });

@@ -150,3 +150,25 @@ async fn folded_presence_events_equal_the_connected_clients_after_node_failures(
     )
     .await;
 }
+
+#[tokio::test]
+async fn a_disconnect_just_before_a_reconnect_is_no_takeover() {
+    let (cluster, observer) = observed("a_disconnect_just_before_a_reconnect_is_no_takeover").await;
+    let device = ConnectOptions::transient("device", V5);
+    for node in [1, 1, 2, 2, 3, 3].repeat(5) {
+        let mut client = connected(&cluster, node, &device).await;
+        client.send_raw(&[0xe0, 0]).await;
+        client.abandon();
+    }
+    wait_until("the events arrive", IN_TIME, async || {
+        events(&observer).len() >= 60
+    })
+    .await;
+    for pair in events(&observer).chunks(2) {
+        let (first, last) = (&pair[0].1, &pair[1].1);
+        assert!(
+            first["epoch"] == last["epoch"] && last["reason"] == "disconnect",
+            "{first} {last}"
+        );
+    }
+}

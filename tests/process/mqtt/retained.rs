@@ -14,7 +14,7 @@ use testkit::{
 
 use crate::harness::exchange::{Sent, Taker, publishes, take_up_to, text, texts};
 use crate::harness::scene::{
-    all_of, client_ids, leader_of_some, publisher, sharded, spread_leaders, tag,
+    all_of, client_ids, leader_of_some, options, publisher, sharded, spread_leaders, tag,
 };
 
 const IN_TIME: Duration = Duration::from_secs(30);
@@ -537,12 +537,11 @@ async fn a_new_subscriber_never_ends_on_a_stale_value() {
     .await;
 }
 
-/// A client does not wait between its messages, and the shards that store the retained ones answer
-/// in any order.
+/// A client does not wait between its messages. With one shard, they stay in order across topics.
 #[tokio::test]
 async fn retained_messages_that_are_stored_together_arrive_in_the_order_published() {
     let name = "retained_messages_that_are_stored_together_arrive_in_the_order_published";
-    let cluster = Cluster::start(name, sharded()).await;
+    let cluster = Cluster::start(name, options()).await;
     let mut taker = newcomer(&cluster, 2, 0).await;
     taker.subscribe("order/#", Qos::AtLeastOnce).await;
     let mut source = publisher(&cluster, 1, "order", ProtocolVersion::V5).await;

@@ -1,6 +1,6 @@
 //! `POST /publish`: publishes an operator's message and routes it like a client's.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, PayloadFormat, Qos, Utf8};
 use raft_store::{Command, Epoch, Response as ShardResponse, encode_message, model::command};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::AdminState;
 use super::problem::Problem;
@@ -25,6 +25,7 @@ use crate::api::messages::{NewMessage, Published};
 use crate::api::problem::ProblemCode;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
+use crate::cluster::forwarding::forwarded;
 use crate::cluster::overload::is_stored;
 use crate::cluster::proposal::propose;
 use crate::config::MqttConfig;
@@ -220,7 +221,8 @@ async fn forward(
         let detail = format!("the message was not published: {}", resource.advice());
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     }
-    let retained_version = if message.retain {
+    let is_logged = message.retain && broker.logs_messages();
+    let retained_version = if message.retain && !is_logged {
         Some(store(broker, local, &publisher, message).await?)
     } else {
         None
@@ -241,14 +243,22 @@ async fn forward(
         awaited: 0,
         outcome: Outcome::default(),
     };
-    sending.send(message, routes, retained_version);
+    let delivered = async {
+        if is_logged {
+            sending.log(message, routes).await?;
+        } else {
+            sending.send(message, routes, retained_version);
+        }
+        sending.settle().await;
+        Ok(())
+    };
     let settled = local
         .ended
-        .run_until_cancelled(timeout(DELIVERY_TIMEOUT, sending.settle()))
+        .run_until_cancelled(timeout(DELIVERY_TIMEOUT, delivered))
         .await;
     sending.mailbox.abandon();
     match settled {
-        Some(Ok(())) => Ok(sending.outcome),
+        Some(Ok(result)) => result.map(|()| sending.outcome),
         Some(Err(_)) | None => Err(Problem::new(
             StatusCode::GATEWAY_TIMEOUT,
             "not all shards and nodes responded; some subscribers may have received the message",
@@ -273,17 +283,19 @@ async fn store(
     if let ShardResponse::RetainedSet { version } = response {
         return Ok(version);
     }
-    if response == ShardResponse::RetainedFull {
-        return Err(Problem::new(
+    Err(not_stored(&response))
+}
+
+fn not_stored(response: &ShardResponse) -> Problem {
+    if *response == ShardResponse::RetainedFull {
+        return Problem::new(
             StatusCode::TOO_MANY_REQUESTS,
             "the message was not published: the cluster has reached limits.retained_max or \
              limits.retained_max_bytes",
-        ));
+        );
     }
     tracing::warn!(answer = ?response, "failed to store retained message");
-    Err(Problem::unavailable(
-        "the shard refused to store the message",
-    ))
+    Problem::unavailable("the shard refused to store the message")
 }
 
 /// A message in flight, and the number of responses that are still outstanding.
@@ -297,6 +309,39 @@ struct Sending<'a> {
 }
 
 impl Sending<'_> {
+    /// Stores and delivers a retained message in one entry, and then sends the copies for groups.
+    async fn log(&mut self, message: &Message, routes: Routes) -> Result<(), Problem> {
+        let (broker, publisher, since) = (self.broker, &self.publisher, Instant::now());
+        let command = Command::Publish(command::Publish {
+            client_id: publisher.clone(),
+            epoch: NEVER_FENCED,
+            message: message.clone(),
+            retained_version: None,
+            logging: Some(broker.logging(&message.topic)),
+        });
+        let response = propose(self.local, broker.shard_of_topic(&message.topic), &command).await?;
+        if !matches!(response, ShardResponse::Published { .. }) {
+            return Err(not_stored(&response));
+        }
+        forwarded(
+            &broker.shards,
+            &self.local.routes,
+            BTreeSet::new(),
+            &[publisher],
+        )
+        .await;
+        self.outcome = Outcome {
+            matched: !routes.shards.is_empty() || !routes.nodes.is_empty(),
+            refused: message.qos == Qos::AtLeastOnce
+                && broker
+                    .dispatch
+                    .rejected_values
+                    .has_any_since(since, publisher, &message.topic),
+        };
+        self.share(message, routes.shared);
+        Ok(())
+    }
+
     fn send(&mut self, message: &Message, routes: Routes, retained_version: Option<u64>) {
         for shard in routes.shards {
             let command = Command::Publish(command::Publish {
@@ -304,6 +349,7 @@ impl Sending<'_> {
                 epoch: NEVER_FENCED,
                 message: message.clone(),
                 retained_version,
+                logging: None,
             });
             let waiter = CommandWaiter::Connection {
                 mailbox: Arc::clone(&self.mailbox),
@@ -410,6 +456,8 @@ impl Sending<'_> {
             | Mail::Received { .. }
             | Mail::Released { .. }
             | Mail::Visible { .. }
+            | Mail::Delayed { .. }
+            | Mail::Forwarded
             | Mail::Resumed { .. }
             | Mail::QueueEmptied
             | Mail::Resync { .. }

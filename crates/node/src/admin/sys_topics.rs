@@ -241,14 +241,7 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
     for (shard, messages) in by_shard {
         let commands: Vec<Command> = messages
             .iter()
-            .map(|(_, _, message)| {
-                Command::SetRetained(command::SetRetained {
-                    client_id: client_id.clone(),
-                    epoch: None,
-                    message: message.clone(),
-                    limits: broker.retained_limits(),
-                })
-            })
+            .map(|(_, _, message)| store_command(broker, &client_id, message.clone()))
             .collect();
         let responses = match broker.propose_idempotent(shard, &commands).await {
             Ok(responses) => responses,
@@ -262,13 +255,40 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
                 broker.stamp(&mut message, &client_id, || None);
                 forward(broker, local, &client_id, &message, *version);
                 stored.push((name, text));
+            } else if matches!(response, Response::Published { .. }) {
+                stored.push((name, text));
             }
         }
     }
     stored
 }
 
-/// Forwards a message to the connected sessions on all nodes, without waiting for delivery.
+/// Returns the command that stores a message and, from cluster version 9 on, also delivers it.
+fn store_command(broker: &Broker, client_id: &ClientId, mut message: Message) -> Command {
+    let client_id = client_id.clone();
+    if !broker.logs_messages() {
+        return Command::SetRetained(command::SetRetained {
+            client_id,
+            epoch: None,
+            message,
+            limits: broker.retained_limits(),
+        });
+    }
+    broker.stamp(&mut message, &client_id, || None);
+    let logging = command::Logging {
+        expiry_max_s: None,
+        ..broker.logging(&message.topic)
+    };
+    Command::Publish(command::Publish {
+        client_id,
+        epoch: NEVER_FENCED,
+        message,
+        retained_version: None,
+        logging: Some(logging),
+    })
+}
+
+/// Forwards a message that `SetRetained` has stored to the connected sessions on all nodes.
 fn forward(
     broker: &Broker,
     local: &LocalIncarnation,

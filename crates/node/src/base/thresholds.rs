@@ -46,12 +46,14 @@ pub(crate) enum Threshold {
     OutboxBytes,
     /// Bytes queued for one peer at which the node stops reading from publishers that send to it.
     PeerQueueBytes,
+    /// Memory of the live messages that wait for this node's replicas, at which further ones are dropped.
+    AheadOfLogBytes,
     /// The largest disk share that the node reports, regardless of its disk.
     DiskShareBytes,
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 18] = [
+const TABLE: [(Threshold, &str, usize); 19] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 64),
     (Threshold::PassMessages, "pass_messages", 32),
@@ -69,6 +71,7 @@ const TABLE: [(Threshold, &str, usize); 18] = [
     (Threshold::TurnMicros, "turn_micros", 10_000),
     (Threshold::OutboxBytes, "outbox_bytes", 64 << 20),
     (Threshold::PeerQueueBytes, "peer_queue_bytes", 16 << 20),
+    (Threshold::AheadOfLogBytes, "ahead_of_log_bytes", 32 << 20),
     (Threshold::DiskShareBytes, "disk_share_bytes", usize::MAX),
 ];
 

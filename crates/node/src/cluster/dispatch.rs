@@ -4,34 +4,25 @@
 //! the others drop them. Called once per entry, in log order, on the apply thread, so nothing here
 //! may block.
 
+mod entry;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use codec::{TopicName, Utf8};
 use parking_lot::{Mutex, RwLock};
-use raft_store::{
-    Applied, Command, Effect, Holder, Incarnation, MemberTable, NodeId, Settings, Shard, ShardId,
-    Shards, WaitingItem,
-};
-use session::Body;
+use raft_store::{Command, Incarnation, MemberTable, NodeId, Settings, ShardId, Shards};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::access::AccessPolicy;
-use crate::base::clock;
-use crate::cluster::fences::{ExpiredFence, ExpiredFences};
+use crate::cluster::fences::ExpiredFences;
+use crate::cluster::forwarding::RejectedValues;
 use crate::config::Config;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::mailbox::{Mail, with_deferred_wakeups};
-use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::routes::RouteMap;
-use crate::delivery::shared::SharedMessage;
 use crate::delivery::waiter::CommandWaiter;
-use crate::metrics::causes::LossCause;
-use crate::metrics::count;
-use crate::metrics::count::losses::{self, Direction, Loss};
 use crate::trace;
 
 /// Delivers effects to their receivers.
@@ -53,6 +44,10 @@ pub(crate) struct Dispatch {
     /// Per node: the newest ended incarnation whose `NodeDown` the current local incarnation has
     /// proposed to the other shards.
     propagated: Mutex<BTreeMap<NodeId, Incarnation>>,
+    /// The retained messages that full queues have rejected recently.
+    pub(crate) rejected_values: RejectedValues,
+    /// Whether every local replica is known to support logged messages.
+    pub(super) logs_messages: AtomicBool,
     /// Fences that can be lifted.
     pub(crate) fences: ExpiredFences,
     /// When this process started to observe incarnations.
@@ -82,6 +77,8 @@ impl Dispatch {
             propagated: Mutex::new(BTreeMap::new()),
             fences: ExpiredFences::default(),
             started: Instant::now(),
+            rejected_values: RejectedValues::default(),
+            logs_messages: AtomicBool::new(false),
             leads: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             outbox_taken: (0..shards).map(|_| AtomicU64::new(0)).collect(),
         }
@@ -222,171 +219,6 @@ impl Dispatch {
     pub(crate) fn outbox_taken(&self, shard: ShardId) -> u64 {
         let taken = self.outbox_taken.get(usize::from(shard.0));
         taken.map_or(0, |taken| taken.load(Ordering::Acquire))
-    }
-
-    /// Dispatches the responses and effects of each batch of an applied entry.
-    pub(crate) fn on_applied(&self, shard: ShardId, index: u64, entry: Vec<Applied>) {
-        with_deferred_wakeups(|| self.dispatch_entry(shard, index, entry));
-    }
-
-    fn dispatch_entry(&self, shard: ShardId, index: u64, entry: Vec<Applied>) {
-        // Apply route changes first, so that the receiver of a response finds them in the table.
-        let effects = entry.iter().flat_map(|applied| &applied.effects);
-        let has_routes = self.routes.take_routes(effects);
-        let local = self.incarnation();
-        for applied in entry {
-            let proposer = local.as_ref().and_then(|local| local.proposer(shard));
-            let since = proposer.map(|proposer| proposer.on_applied(index, &applied));
-            let since = since.unwrap_or_default();
-            let mut commands = applied.effects_after.iter().zip(since).peekable();
-            for (position, effect) in applied.effects.into_iter().enumerate() {
-                while commands.next_if(|(end, _)| **end <= position).is_some() {}
-                let since = commands.peek().and_then(|(_, since)| *since);
-                self.execute_effect((shard, index), local.as_ref(), effect, since);
-            }
-        }
-        self.routes.mark_dispatched(shard, index, has_routes);
-    }
-
-    /// Executes one effect. `since` is the arrival time of the PUBLISH that caused it.
-    fn execute_effect(
-        &self,
-        (shard, index): (ShardId, u64),
-        local: Option<&Arc<LocalIncarnation>>,
-        effect: Effect,
-        since: Option<Instant>,
-    ) {
-        match effect {
-            Effect::Resumed { holder, .. }
-            | Effect::Send { holder, .. }
-            | Effect::SendPubrel { holder, .. }
-            | Effect::Resync { holder, .. }
-            | Effect::QueueEmptied { holder }
-            | Effect::Lend { holder, .. }
-            | Effect::Close { holder, .. } => self.mail(local, &holder, effect, since),
-            Effect::FencesOver { client_id, epoch } => {
-                self.fences.expired(ExpiredFence {
-                    shard,
-                    client_id,
-                    epoch,
-                });
-            }
-            Effect::LiveOutbox {
-                node,
-                incarnation,
-                number,
-                item,
-            } => {
-                let Some(local) = local else { return };
-                if node == self.node && incarnation == local.id.incarnation {
-                    self.take_outbox_item((shard, index), local, number, item);
-                }
-            }
-            // Already applied to the route table.
-            Effect::RouteAdded { .. } | Effect::RouteRemoved { .. } | Effect::LendingStarted => {}
-            // The proposer has passed it on.
-            Effect::FannedOut { .. } => {}
-            Effect::Members(members) => self.set_members(members),
-            Effect::Settings(settings) if shard == ShardId::ZERO => self.set_settings(&settings),
-            // Only shard 0 stores users and ACL rules.
-            Effect::Settings(_) => {}
-            Effect::NodeUp { node, incarnation } => {
-                self.node_up(shard, local, node, incarnation);
-            }
-            Effect::NodeDown { node, incarnation } => {
-                self.node_down(shard, local, node, incarnation);
-            }
-            // Every replica computes the loss; one node counts it.
-            Effect::Dropped { cause } if self.leads(shard) => count::dropped_by_session(cause),
-            Effect::Dropped { .. } => {}
-            Effect::QueueFull {
-                client_id,
-                owner,
-                topic,
-            } => {
-                let loss = Loss {
-                    client_id: client_id.as_str(),
-                    user: owner.as_ref().map(Utf8::as_str),
-                    topic: topic.as_ref().map_or("", TopicName::as_str),
-                    reason: LossCause::QueueFull,
-                    direction: Direction::ToClient,
-                };
-                // Every node records the loss for later queries; only the leader logs it.
-                losses::record(&loss, self.leads(shard));
-            }
-        }
-    }
-
-    /// Delivers an outbox item addressed to this incarnation. Items already taken are skipped: all
-    /// pending items are repeated after a snapshot is installed.
-    fn take_outbox_item(
-        &self,
-        (shard, index): (ShardId, u64),
-        local: &Arc<LocalIncarnation>,
-        number: u64,
-        item: WaitingItem,
-    ) {
-        let Some(taken) = self.outbox_taken.get(usize::from(shard.0)) else {
-            return;
-        };
-        if number <= taken.load(Ordering::Acquire) {
-            return;
-        }
-        let shards = self.shards.get().and_then(Weak::upgrade);
-        let replica = shards.as_ref().and_then(|shards| shards.shard(shard));
-        let stored = match &item.body {
-            Body::Here(stored) => Some(Arc::clone(stored)),
-            Body::Stored(reference) => replica.and_then(|replica| replica.message(reference.id)),
-        };
-        if replica.is_some_and(Shard::has_failed_tables) {
-            // Items are taken cumulatively, so none may pass an unreadable one.
-            return;
-        }
-        taken.store(number, Ordering::Release);
-        let Some(stored) = stored else { return };
-        // Convert from shard time to this node's clock.
-        let expires_at = stored.expires_at.zip(replica).map(|(expires_at, replica)| {
-            let now = replica.leader_time();
-            clock::in_millis(expires_at.as_millis().saturating_sub(now.as_millis()))
-        });
-        let Some(share) = item.share else {
-            let live_message = LiveMessage {
-                message: &stored.message,
-                expires_at,
-                retained_version: stored.retained_version,
-                since: None,
-            };
-            (local.registry).deliver(&item.publisher, &live_message, Source::Outbox(shard, index));
-            return;
-        };
-        let shared = SharedMessage {
-            publisher: item.publisher,
-            epoch: None,
-            filter: Arc::new(share),
-            message: stored.message.clone(),
-            expires_at,
-            waiter: None,
-        };
-        local.claim_shared(shard, number, shared);
-    }
-
-    /// Sends an effect to the mailbox of `holder`, if it is a connection of this incarnation.
-    fn mail(
-        &self,
-        local: Option<&Arc<LocalIncarnation>>,
-        holder: &Holder,
-        effect: Effect,
-        since: Option<Instant>,
-    ) {
-        let Some(local) = local else { return };
-        if holder.node != self.node || holder.incarnation != local.id.incarnation {
-            return;
-        }
-        if let Some(mailbox) = local.registry.mailbox(holder.connection)
-            && let Some(mail) = Mail::of(effect, since)
-        {
-            mailbox.push(mail);
-        }
     }
 
     /// Handles the start of an incarnation. Only shard 0 is authoritative.

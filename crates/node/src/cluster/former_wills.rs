@@ -16,19 +16,19 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use raft_store::{Machine, Shard, ShardId};
+use raft_store::{Shard, ShardId};
 use tokio::time::{Instant, timeout};
 
 use crate::base::ticks::Rest;
 use crate::cluster::broker::Broker;
+use crate::cluster::forwarding::forwarded;
 use crate::delivery::former_wills::Waiting;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::seen::{Change, Seen};
+use crate::delivery::seen::Seen;
 
-/// Maximum wait of a client, as a multiple of `node_down_after`. Its former node is declared down
-/// after one such period, and a node that must deliver the will after another. A longer wait
-/// indicates a fault, which must not block a device indefinitely.
-pub(crate) const WILL_WAIT_FACTOR: u32 = 3;
+/// How long a client waits for a peer that lags without being declared down, as a multiple of
+/// `node_down_after`. That peer then keeps the client's live messages until it has delivered the will.
+const PEER_WAIT_FACTOR: u32 = 3;
 /// The pause between two scans, each of which visits all waiting connections.
 const REST: Rest = Rest {
     factor: 10,
@@ -76,26 +76,13 @@ pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
 /// Waits until the outbox items created by these clients' wills have reached every subscriber.
 async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
     let sources: BTreeSet<ShardId> = published.iter().map(|one| one.shard).collect();
-    let everywhere = async {
-        for source in sources {
-            taken(broker, source).await;
-        }
-        for shard in broker.shards.iter() {
-            for waiting in &published {
-                let is_pending = |machine: &Machine| machine.is_fanning_out(&waiting.client_id);
-                let is_done = || !shard.with_machine(is_pending);
-                broker.dispatch.routes.until(is_done).await;
-            }
-        }
-        let needed = applied(broker);
-        delivered_here(broker, &needed).await;
-        broker.visibility.everywhere(broker, &needed).await;
-    };
-    let wait_max = broker.config.cluster.node_down_after * WILL_WAIT_FACTOR;
+    let clients = Vec::from_iter(published.iter().map(|one| &one.client_id));
+    let needed = forwarded(&broker.shards, &broker.dispatch.routes, sources, &clients).await;
+    delivered_here(broker, &needed).await;
+    let everywhere = broker.visibility.everywhere(broker, &needed);
+    let wait_max = broker.config.cluster.node_down_after * PEER_WAIT_FACTOR;
     if timeout(wait_max, everywhere).await.is_err() {
-        tracing::warn!(
-            "timed out waiting for a shard or node to accept wills; they may arrive late"
-        );
+        tracing::warn!("timed out waiting for a node to deliver wills");
     }
     drop(published);
 }
@@ -108,31 +95,4 @@ pub(super) async fn delivered_here(broker: &Broker, needed: &Seen) {
         let delivered = local.registry.fan_out.delivered(is_needed);
         local.ended.run_until_cancelled(delivered).await;
     }
-}
-
-/// Waits until the other shards have taken the items that are now in the outbox of `source`.
-async fn taken(broker: &Broker, source: ShardId) {
-    let Some(replica) = broker.shards.shard(source) else {
-        return;
-    };
-    for (target, last) in replica.with_machine(Machine::outbox_ends) {
-        let Some(target) = broker.shards.shard(target) else {
-            continue;
-        };
-        let has_taken = || target.with_machine(|machine| machine.taken_from(source) >= last);
-        broker.dispatch.routes.until(has_taken).await;
-    }
-}
-
-/// Returns the applied index of each local replica.
-fn applied(broker: &Broker) -> Seen {
-    let mut applied = Seen::default();
-    for shard in broker.shards.iter() {
-        // A machine installed from a snapshot has no index until it applies its next entry.
-        let index = shard
-            .with_machine(Machine::index)
-            .max(shard.applied_index());
-        applied.add(Change::Shard(shard.id(), index));
-    }
-    applied
 }

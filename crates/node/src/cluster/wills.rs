@@ -1,15 +1,15 @@
 //! Wills: the leader of a session's shard publishes them when they are due (DESIGN section 6).
 //!
 //! `PublishWill` consumes a will and forwards its message in one step, so it is published once even
-//! if several leaders try. The preceding steps may be repeated: a retained will is stored first,
-//! and is stored again if the leader fails in between. A will that is no longer authorized is
+//! if several leaders try. Below cluster version 9, a retained will is stored by a separate
+//! command, and again if the leader fails in between. A will that is no longer authorized is
 //! consumed without any target. While disk space is exhausted, a will reaches only the live plane.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::{Message, Qos, Timestamp, TopicFilter, TopicName};
+use codec::{Qos, Timestamp, TopicFilter};
 use raft_store::{
     Command, DueWill, Epoch, Incarnation, NodeId, OutboxTarget, Response, ShardId, model::command,
 };
@@ -22,17 +22,43 @@ use crate::cluster::{overload, presence};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
-use crate::delivery::stamp;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
-use router::covers;
 
 /// Interval at which a leader checks for wills whose delay has expired. Wills without a delay are
 /// handled immediately.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of wills in one batch.
 const BATCH_MAX: usize = 256;
+
+/// How a will is retained.
+#[derive(Clone, Copy)]
+enum Retention {
+    /// The will is not retained, or a limit has been reached.
+    None,
+    /// The entry that delivers the will stores it.
+    Logged(command::Logging),
+    /// A separate command has stored the will under this version.
+    Stored(u64),
+}
+
+impl Retention {
+    fn apply_to(self, publish: &mut command::PublishWill, skips_queues: bool) {
+        match self {
+            Self::None => {}
+            Self::Logged(logging) => {
+                publish.logging = Some(command::Logging {
+                    skips_queues,
+                    ..logging
+                });
+                publish.targets.shards.clear();
+                publish.targets.nodes.clear();
+            }
+            Self::Stored(version) => publish.retained_version = Some(version),
+        }
+    }
+}
 
 /// Publishes the due wills of a shard while this node leads it. Runs until the node stops.
 pub(crate) async fn publish_due(broker: Arc<Broker>, shard: ShardId) {
@@ -91,16 +117,20 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         .map(|(at, (will, reason))| (at, will, Some(reason)))
         .collect();
     for will in &due {
-        let retained_version = match stored.get(&will.epoch) {
+        let retention = match stored.get(&will.epoch) {
             None if is_stored(broker, will) => continue,
-            version => version.copied().flatten(),
+            None => Retention::None,
+            Some(retention) => *retention,
         };
         let mut routes = local.routes.route(&will.client_id, &will.message);
-        if broker.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos) {
+        let skips_queues =
+            broker.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos);
+        if skips_queues {
             losses.push((commands.len(), will, None));
         }
-        let publish = publish_will(broker, &local, will, routes, retained_version, now);
-        commands.push(publish);
+        let mut publish = publish_will(broker, &local, will, routes, now);
+        retention.apply_to(&mut publish, skips_queues);
+        commands.push(Command::PublishWill(publish));
     }
     match broker.propose_idempotent(shard, &commands).await {
         Ok(responses) => {
@@ -168,16 +198,21 @@ fn is_stored(broker: &Broker, will: &DueWill) -> bool {
     will.message.retain && broker.config.mqtt.retain_available
 }
 
-/// Stores each retained will in the shard of its topic, and returns the versions. Wills missing
-/// from the result must be retried. `None` means that a limit was reached, and the will is
-/// published without being stored.
-async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Option<u64>> {
+/// Decides how each retained will is stored. Wills that are missing from the result must be retried.
+async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Retention> {
     let mut by_shard: BTreeMap<ShardId, Vec<&DueWill>> = BTreeMap::new();
     let mut stored = BTreeMap::new();
     for will in due.iter().filter(|will| is_stored(broker, will)) {
         if let Err(exhausted) = broker.admit_retained_will(&will.message) {
             record_loss(will, exhausted.loss_cause());
-            stored.insert(will.epoch, None);
+            stored.insert(will.epoch, Retention::None);
+            continue;
+        }
+        if broker.logs_messages() {
+            stored.insert(
+                will.epoch,
+                Retention::Logged(broker.logging(&will.message.topic)),
+            );
             continue;
         }
         let shard = broker.shard_of_topic(&will.message.topic);
@@ -204,10 +239,10 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Opt
         };
         for (will, response) in wills.iter().zip(responses.iter()) {
             if let Response::RetainedSet { version } = response {
-                stored.insert(will.epoch, Some(*version));
+                stored.insert(will.epoch, Retention::Stored(*version));
             } else {
                 record_loss(will, LossCause::RetainedFull);
-                stored.insert(will.epoch, None);
+                stored.insert(will.epoch, Retention::None);
             }
         }
     }
@@ -226,6 +261,7 @@ fn discard_will(will: &DueWill) -> Command {
         },
         payload: None,
         stamp: Vec::new(),
+        logging: None,
     })
 }
 
@@ -235,13 +271,13 @@ fn publish_will(
     local: &LocalIncarnation,
     will: &DueWill,
     routes: Routes,
-    retained_version: Option<u64>,
     now: Timestamp,
-) -> Command {
+) -> command::PublishWill {
     let (qos, event) = (will.message.qos, will.presence.as_ref());
-    Command::PublishWill(command::PublishWill {
+    command::PublishWill {
         epoch: will.epoch,
-        retained_version,
+        retained_version: None,
+        logging: None,
         targets: command::Targets {
             shards: routes.shards,
             nodes: incarnations(local, &routes.nodes),
@@ -251,7 +287,7 @@ fn publish_will(
         stamp: broker.stamp_of(&will.message, &will.client_id, || {
             will_author::user_of(will)
         }),
-    })
+    }
 }
 
 /// Returns the incarnations of `nodes` to which live messages are sent.
@@ -303,34 +339,4 @@ fn outbox_target(
         next = local.routes.pick_group_target(filter, qos, &tried, None);
     }
     OutboxTarget::Unplaced
-}
-
-impl Broker {
-    /// Returns the shard that stores the retained message of a topic.
-    pub(crate) fn shard_of_topic(&self, topic: &TopicName) -> ShardId {
-        ShardId::of_topic(topic.as_str(), self.shards.count())
-    }
-
-    /// Returns the message to retain, with its expiry capped by `limits.retained_expiry`.
-    pub(crate) fn to_retain(&self, message: &Message) -> Message {
-        let mut stored = stamp::unstamped(message).unwrap_or_else(|| message.clone());
-        let limits = self.limits();
-        let mut rules = limits.retained_expiry.iter();
-        if let Some(rule) = rules.find(|rule| covers(rule.filter.as_str(), message.topic.as_str()))
-        {
-            let interval = &mut stored.properties.message_expiry_interval;
-            *interval = Some(interval.unwrap_or(u32::MAX).min(rule.seconds));
-        }
-        stored
-    }
-
-    /// Returns the retained message limits of one shard: an equal share of the configured limits.
-    pub(crate) fn retained_limits(&self) -> raft_store::RetainedLimits {
-        let shards = u64::from(self.shards.count().max(1));
-        let limits = self.limits();
-        raft_store::RetainedLimits {
-            messages_max: limits.retained_max.div_ceil(shards),
-            bytes_max: limits.retained_max_bytes.div_ceil(shards),
-        }
-    }
 }

@@ -53,6 +53,7 @@ impl Blocked {
             Self::Queue(Destination::Peer(_)) => Some(Threshold::PeerQueueBytes),
             Self::Queue(Destination::Shard(_) | Destination::Subscribers(_))
             | Self::Retained
+            | Self::Receipt(..)
             | Self::FormerWills
             | Self::EarlierMessages
             | Self::Resuming
@@ -68,7 +69,7 @@ impl Blocked {
     fn label(self) -> &'static str {
         match self {
             Self::Output => "output",
-            Self::Retained => "retained",
+            Self::Retained | Self::Receipt(..) => "retained",
             Self::FormerWills | Self::EarlierMessages => "order",
             Self::Resuming => "resuming",
             Self::Subscribing | Self::Subscribes => "subscribes",
@@ -156,7 +157,12 @@ impl Connection {
             polls: (waiting.is_some() && is_limited)
                 || matches!(
                     blocked,
-                    Some(Blocked::EarlierMessages | Blocked::Buffers | Blocked::Lease)
+                    Some(
+                        Blocked::Receipt(..)
+                            | Blocked::EarlierMessages
+                            | Blocked::Buffers
+                            | Blocked::Lease
+                    )
                 ),
             reads: wants_input && !is_limited && !self.wire.has_ended && !self.gate.must_yield,
             has_work: match (waiting, limited) {
@@ -199,6 +205,13 @@ impl Connection {
                 is_full: parked.is_full(config),
                 is_forwarding: self.publishes.has_upto(newest.tag),
             }),
+            waiting_message: match self.routing.awaited_receipt() {
+                Some(_) if !self.broker.lease.is_held() => Some(Blocked::Lease),
+                Some((peer, sent)) => Some(Blocked::Receipt(peer, sent)),
+                None if self.routing.waiting.is_some() => Some(Blocked::Retained),
+                None => None,
+            },
+            has_logged: self.routing.choice.has_logged(),
             has_former_wills: self.gate.former_wills.is_some(),
             has_earlier_messages,
             is_resuming: !self.session_store.is_resumed(),
@@ -218,6 +231,9 @@ impl Connection {
             subscribing.is_overtaken = !self.hold_ticket();
             return intake::decide(self.wire.peek(), &state);
         }
+        if matches!(blocked, Some(Blocked::Retained | Blocked::Receipt(..))) {
+            self.hold_ticket();
+        }
         if blocked.is_some() {
             self.cancel_permit();
         } else if self.awaits_permit() {
@@ -233,6 +249,7 @@ impl Connection {
             Blocked::InFlight | Blocked::Retained => self.publishes.is_oldest_held(),
             Blocked::Output
             | Blocked::Queue(Destination::Shard(_) | Destination::Peer(_))
+            | Blocked::Receipt(..)
             | Blocked::FormerWills
             | Blocked::EarlierMessages
             | Blocked::Resuming

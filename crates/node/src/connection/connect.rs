@@ -28,9 +28,11 @@ use crate::connection::negotiated::{Negotiated, assigned_client_id};
 use crate::connection::reason_string;
 use crate::connection::refusal::{refuse, refuse_malformed, timed_out};
 use crate::connection::session_store::{HostedSession, SessionStore};
+use crate::connection::takeover;
 use crate::connection::wire::Wire;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
+use crate::delivery::registry::Service;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, SessionOutcome};
@@ -328,6 +330,19 @@ struct Opened {
 }
 
 impl Opened {
+    fn service(&self, broker: &Broker, client: &Client) -> Service {
+        let shard = broker.shards.shard(client.shard);
+        if !self.hosted {
+            Service::Transient
+        } else if shard
+            .is_some_and(|shard| shard.with_machine(|it| it.serves_at_most_once(self.epoch)))
+        {
+            Service::Hosted
+        } else {
+            Service::HostedBeforeVersion9
+        }
+    }
+
     /// # Errors
     /// The session belongs to another user or a newer connection, or the shard did not open it in time.
     fn of(response: Option<&Response>) -> Result<Self, Refused> {
@@ -371,11 +386,9 @@ async fn begin(
     } = request;
     let tickets = &local.registry.tickets;
     tickets.record_opened(client.client_id.clone(), client.epoch);
-    if opened.formers {
-        client.fence_former_connections(&local);
-    }
+    let is_alone = !opened.formers || take_over(&broker, &local, &client).await;
     let former_wills = former_wills::before_connack(&broker, &local, &client, &mailbox).await;
-    if !arrival.is_served_by(&broker, &local).await {
+    if !is_alone || !arrival.is_served_by(&broker, &local).await {
         // A node without its lease acknowledges nothing (G8).
         local.registry.close(client.holder.connection);
         client.record_closed(&broker, &local, &End::never_open());
@@ -394,7 +407,7 @@ async fn begin(
     local.registry.join(
         client.holder.connection,
         client.client_id.clone(),
-        opened.hosted,
+        opened.service(&broker, &client),
         Arc::clone(&mailbox),
     );
     local
@@ -421,6 +434,15 @@ async fn begin(
     connection.gate.former_wills = former_wills;
     connection.subscriptions.restorable = discarded.unwrap_or(0);
     Some(connection)
+}
+
+/// Returns whether the takeover from the client's former connections has completed in time.
+async fn take_over(broker: &Broker, local: &LocalIncarnation, client: &Client) -> bool {
+    let in_time = timeout(
+        broker.config.mqtt.connect_timeout,
+        takeover::complete(broker, local, client),
+    );
+    matches!(local.ended.run_until_cancelled(in_time).await, Some(Ok(())))
 }
 
 /// Closes the connection in the shard if the shard opens the session after the client has already

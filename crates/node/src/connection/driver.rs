@@ -139,6 +139,10 @@ fn relief<'a>(
         Some(Blocked::Queue(destination)) => {
             Some(local.ready(destination, &client.client_id).boxed())
         }
+        Some(Blocked::Receipt(peer, sent)) => {
+            let link = local.links.get(&peer);
+            link.map(|link| async move { link.received(sent).await }.boxed())
+        }
         Some(Blocked::Outbox) => Some(broker.outbox_ready().boxed()),
         Some(Blocked::FormerWills) => Some(wills.boxed()),
         Some(_) | None => None,

@@ -54,9 +54,14 @@ impl Connection {
         self.mailbox.traffic.received(bytes);
     }
 
+    pub(super) fn has_unrouted_message(&self) -> bool {
+        self.routing.waiting.is_some() || !self.parked.is_empty()
+    }
+
     /// Returns whether all input has been processed, except for an incomplete packet.
     pub(super) fn has_processed_input(&self) -> bool {
-        self.parked.is_empty() && (self.wire.input.is_empty() || self.gate.is_packet_incomplete)
+        !self.has_unrouted_message()
+            && (self.wire.input.is_empty() || self.gate.is_packet_incomplete)
     }
 
     /// Ends the connection once the client has closed its side and all its input is processed.
@@ -100,7 +105,11 @@ impl Connection {
             self.retained.set_wait(ReadWait::Backlog);
             self.acknowledge_unsubscribes();
             self.acknowledge_publishes();
-            if self.publishes.is_empty() && self.subscriptions.is_empty() {
+            self.follow_forwarding();
+            if !self.routing.choice.has_logged()
+                && self.publishes.is_empty()
+                && self.subscriptions.is_empty()
+            {
                 return;
             }
             let arrived = timeout_at(until, self.mailbox.arrived());

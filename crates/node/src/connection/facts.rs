@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{Timestamp, TopicFilter, TopicName};
-use raft_store::{Machine, Shard};
+use raft_store::Shard;
 use session::sender::{self, Bounds, Extent, Facts, Input, Output};
 use session::{Body, Lookahead, StoredMessage};
 use tokio::task::block_in_place;
@@ -17,6 +17,7 @@ use crate::cluster::broker::Broker;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::retained::RetainedReads;
+use crate::connection::retained::transit::{has_older_in_transit, is_source_behind};
 use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
@@ -57,11 +58,6 @@ impl Connection {
 impl ConnectionFacts<'_> {
     fn shard(&self) -> Option<&Shard> {
         self.session_store.shard(self.broker, self.client)
-    }
-
-    fn holds(&self, condition: impl FnOnce(&Machine) -> bool) -> bool {
-        self.shard()
-            .is_some_and(|shard| shard.with_machine(condition))
     }
 }
 
@@ -194,8 +190,14 @@ impl Facts for ConnectionFacts<'_> {
     }
 
     fn has_unplaced_values(&self, stored: &StoredMessage) -> bool {
-        let is_fanning_out =
-            |version| self.holds(|it| it.has_older_fan_out(&stored.message.topic, version));
-        self.retained.is_delivering() || stored.retained_version.is_some_and(is_fanning_out)
+        if self.retained.is_delivering() {
+            return true;
+        }
+        let (Some(own), Some(version)) = (self.shard(), stored.retained_version) else {
+            return false;
+        };
+        let topic = &stored.message.topic;
+        has_older_in_transit(self.broker, own, topic, version)
+            || is_source_behind(self.broker, own, topic)
     }
 }

@@ -3,13 +3,14 @@
 //! `cluster/former_wills.rs` explains why, and when a will counts as delivered.
 //! `raft-store/src/machine/wills.rs` decides whether a will is published or canceled.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use crate::cluster::broker::Broker;
-use crate::cluster::former_wills::WILL_WAIT_FACTOR;
 use crate::connection::client::Client;
+use crate::connection::takeover::follow_logged_messages;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
@@ -22,19 +23,18 @@ const CONNACK_WAIT: Duration = Duration::from_millis(500);
 /// Waits briefly for earlier wills before CONNACK. If they are still pending, returns a handle that
 /// the connection must wait on before it publishes.
 pub(super) async fn before_connack(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     local: &LocalIncarnation,
     client: &Client,
     mailbox: &Mailbox,
 ) -> Option<FormerWillsDelivered> {
-    let max_wait = broker.config.cluster.node_down_after * WILL_WAIT_FACTOR;
-    let mut out = local.former_wills.wait(
+    let wills = local.former_wills.wait(
         &broker.shards,
         client.shard,
         &client.client_id,
         client.epoch,
-        max_wait,
-    )?;
+    );
+    let mut out = follow_logged_messages(broker, local, client, wills)?;
     let is_delivered = tokio::select! {
         () = out.wait() => true,
         // A newer connection has taken over.

@@ -209,6 +209,7 @@ impl Connection {
     }
 
     /// Processes mail that arrived `after` the request with that tag.
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind of mail")]
     fn on_mail(&mut self, mail: Mail, after: u64) -> Result<(), End> {
         match mail {
             Mail::Answer {
@@ -220,7 +221,19 @@ impl Connection {
                 self.publishes.received(tag);
                 Ok(())
             }
+            Mail::Delayed { tag } => {
+                self.publishes.delayed(tag);
+                Ok(())
+            }
+            Mail::Forwarded => {
+                self.on_forwarded();
+                Ok(())
+            }
             Mail::Held { tag } => {
+                // No peer holds a logged message, so its shard has left it to steps.
+                if self.routing.choice.logged_topic(tag).is_some() {
+                    self.routing.choice.committed(tag);
+                }
                 self.publishes.held(tag);
                 Ok(())
             }
@@ -269,7 +282,10 @@ impl Connection {
                 delivery,
                 granted,
                 since,
-            } => self.feed_and_send(live(delivery, granted, after), since),
+            } => {
+                let granted = self.ordering_qos(&delivery, granted);
+                self.feed_and_send(live(delivery, granted, after), since)
+            }
             Mail::Loan(lent) => self.on_loan(&lent.0, &lent.1),
             Mail::Shared { tag, outcome } => self
                 .publishes

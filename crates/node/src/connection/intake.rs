@@ -9,9 +9,11 @@
 //! - A reason that clients can end applies only to the packets that would add to it.
 
 use codec::{PacketType, Peek, Qos};
+use raft_store::NodeId;
 use tokio::time::Instant;
 
 use crate::delivery::incarnation::Destination;
+use crate::delivery::peer_stream::Sent;
 
 /// Why a connection does not process its next packet, and what ends that wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,11 +21,14 @@ pub(super) enum Blocked {
     /// The client has not read the responses to its earlier packets. Ends when the client reads them, or
     /// when its socket ends. Keep Alive runs meanwhile.
     Output,
-    /// The next packet must follow retained messages that are being stored or forwarded. Ends when their
-    /// shards have responded and, at a change of QoS, when they are acknowledged (see [`Self::InFlight`]).
+    /// The next packet must follow the client's logged messages, or a message waits for those on another
+    /// route. Ends when the shards have committed and forwarded them. Below cluster version 9, a change of
+    /// QoS also waits for their acknowledgements (see [`Self::InFlight`]).
     Retained,
+    /// A message is logged once a peer has received this earlier one. Also ends when the peer is declared down.
+    Receipt(NodeId, Sent),
     /// The next PUBLISH must follow the wills of the client's earlier connections. Ends when the cluster has
-    /// delivered them, or after a multiple of `cluster.node_down_after`.
+    /// delivered them.
     FormerWills,
     /// The next QoS 2 PUBLISH must follow messages of the client's other kind of session. Ends when those
     /// have arrived, or when the node that delays them is declared down.
@@ -62,7 +67,10 @@ pub(super) enum Blocked {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct State {
     pub(super) has_unread_responses: bool,
-    /// Set from the connection's first retained PUBLISH on.
+    /// What an accepted message waits for. All later packets follow that message.
+    pub(super) waiting_message: Option<Blocked>,
+    pub(super) has_logged: bool,
+    /// Below cluster version 9, set from the connection's first retained PUBLISH on.
     pub(super) retained: Option<RetainedPublishes>,
     pub(super) has_former_wills: bool,
     pub(super) has_earlier_messages: bool,
@@ -157,39 +165,40 @@ pub(super) fn decide(next: Peek<'_>, state: &State) -> Option<Blocked> {
     );
     let follows_subscribe =
         !state.has_no_lease && state.subscribing.is_some_and(|it| it.precede(kind));
-    let when = |applies: bool, reason| applies.then_some(reason);
-    when(state.has_unread_responses, Blocked::Output)
-        .or_else(|| {
-            when(
-                state.retained.is_some_and(|it| it.precede(next)),
-                Blocked::Retained,
-            )
-        })
-        .or_else(|| when(is_publish && state.has_former_wills, Blocked::FormerWills))
-        .or_else(|| {
-            when(
-                qos == Some(Qos::ExactlyOnce) && state.has_earlier_messages,
-                Blocked::EarlierMessages,
-            )
-        })
-        .or_else(|| when(state.is_resuming, Blocked::Resuming))
-        .or_else(|| when(follows_subscribe, Blocked::Subscribing))
-        .or_else(|| {
-            when(
-                is_subscription && state.has_many_subscribes,
-                Blocked::Subscribes,
-            )
-        })
-        .or_else(|| when(needs_slot && state.has_many_publishes, Blocked::InFlight))
-        .or_else(|| {
-            state
-                .full_for_publish
-                .filter(|_| is_publish)
-                .map(Blocked::Queue)
-        })
-        .or_else(|| state.full_for_all.map(Blocked::Queue))
-        .or_else(|| when(is_publish && state.is_outbox_full, Blocked::Outbox))
-        .or_else(|| when(needs_lease && state.has_no_lease, Blocked::Lease))
+    // A PINGRESP shows a client that its retained QoS 0 messages are stored.
+    let follows_logged =
+        is_subscription || (kind == Some(PacketType::Pingreq) && !state.has_no_lease);
+    let follows_retained =
+        (follows_logged && state.has_logged) || state.retained.is_some_and(|it| it.precede(next));
+    if state.has_unread_responses {
+        Some(Blocked::Output)
+    } else if state.waiting_message.is_some() {
+        state.waiting_message
+    } else if follows_retained {
+        Some(Blocked::Retained)
+    } else if is_publish && state.has_former_wills {
+        Some(Blocked::FormerWills)
+    } else if qos == Some(Qos::ExactlyOnce) && state.has_earlier_messages {
+        Some(Blocked::EarlierMessages)
+    } else if state.is_resuming {
+        Some(Blocked::Resuming)
+    } else if follows_subscribe {
+        Some(Blocked::Subscribing)
+    } else if is_subscription && state.has_many_subscribes {
+        Some(Blocked::Subscribes)
+    } else if needs_slot && state.has_many_publishes {
+        Some(Blocked::InFlight)
+    } else if is_publish && let Some(destination) = state.full_for_publish {
+        Some(Blocked::Queue(destination))
+    } else if let Some(destination) = state.full_for_all {
+        Some(Blocked::Queue(destination))
+    } else if is_publish && state.is_outbox_full {
+        Some(Blocked::Outbox)
+    } else if needs_lease && state.has_no_lease {
+        Some(Blocked::Lease)
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ impl Connection {
     /// client's PINGREQ and acknowledgements may be behind that input. A client that does not read its
     /// responses has caused the wait itself.
     pub(super) fn is_delaying_input(&self, blocked: Option<Blocked>) -> bool {
-        let has_input = !self.wire.input.is_empty() || !self.parked.is_empty();
+        let has_input = !self.wire.input.is_empty() || self.has_unrouted_message();
         has_input && blocked.is_some_and(|reason| reason != Blocked::Output)
     }
 

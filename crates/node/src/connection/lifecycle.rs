@@ -33,8 +33,8 @@ pub(super) struct Requests {
     pub(super) last_tag: u64,
     /// Number of responses and receipts still expected.
     pub(super) outstanding: u64,
-    /// The last item sent to each peer without requesting a receipt.
-    without_receipt: BTreeMap<NodeId, Sent>,
+    /// The last item sent to each peer.
+    pub(super) newest_sent: BTreeMap<NodeId, Sent>,
 }
 
 impl Connection {
@@ -47,19 +47,7 @@ impl Connection {
 
     /// Sends DISCONNECT if appropriate, closes the socket, and records the end.
     async fn close(mut self: Box<Self>, end: End) {
-        self.subscriptions.permits = None;
-        if end != End::IncarnationOver {
-            // Propose the final acknowledgements. The shard rejects them if the epoch is stale.
-            self.propose_acknowledgements(Duration::ZERO);
-            // Flush them now so that the next connection does not get these messages again.
-            if let Some(proposer) = self.local.proposer(self.client.shard) {
-                proposer.hurry();
-            }
-        }
-        self.send_final_acks(&end).await;
-        if end != End::IncarnationOver {
-            self.end_membership();
-        }
+        self.finish_exchanges(&end).await;
         self.wait_for_slot_to_close().await;
         end.log(&self.client);
         count::connection_closed(&self.client.origin.listener, end.cause());
@@ -114,17 +102,37 @@ impl Connection {
         tokio::join!(closed, recorded);
     }
 
-    /// Records a message that was sent to a peer without requesting a receipt.
-    pub(super) fn sent_without_receipt(&mut self, peer: NodeId, sent: Option<Sent>) {
+    /// Passes on the client's last messages and acknowledgements, and leaves its groups.
+    async fn finish_exchanges(&mut self, end: &End) {
+        if end.cause() == CloseCause::Takeover {
+            self.send_last_messages();
+        }
+        self.subscriptions.permits = None;
+        if *end != End::IncarnationOver {
+            // Propose the final acknowledgements. The shard rejects them if the epoch is stale.
+            self.propose_acknowledgements(Duration::ZERO);
+            // Flush them now so that the next connection does not get these messages again.
+            if let Some(proposer) = self.local.proposer(self.client.shard) {
+                proposer.hurry();
+            }
+        }
+        self.send_final_acks(end).await;
+        if *end != End::IncarnationOver {
+            self.end_membership();
+        }
+    }
+
+    /// Records a message that was sent to a peer.
+    pub(super) fn record_sent(&mut self, peer: NodeId, sent: Option<Sent>) {
         if let Some(sent) = sent {
-            self.requests.without_receipt.insert(peer, sent);
+            self.requests.newest_sent.insert(peer, sent);
         }
     }
 
     /// Records that a shared subscription message was sent to `node`.
     pub(super) fn shared_with(&mut self, node: NodeId) {
         let newest = self.local.links.get(&node).and_then(|link| link.newest());
-        self.sent_without_receipt(node, newest);
+        self.record_sent(node, newest);
         self.wait_if_full(Destination::Peer(node));
     }
 
@@ -171,7 +179,7 @@ async fn settled(
     on_mail: impl FnMut(&Mail),
 ) {
     drain(mailbox, requests.outstanding, on_mail).await;
-    for (peer, sent) in requests.without_receipt {
+    for (peer, sent) in requests.newest_sent {
         if let Some(link) = local.links.get(&peer) {
             link.received(sent).await;
         }

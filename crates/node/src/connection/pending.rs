@@ -22,7 +22,7 @@ use crate::trace;
 
 /// Bytes of in-flight PUBLISHes at which a connection stops reading. This bounds how far one
 /// publisher can push a slow subscriber beyond its high-water mark.
-const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
+pub(super) const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
 
 /// What each matching filter after the first counts toward that bound. A shard matches a message
 /// against all of them in one command, which delays every other client. With 10,000 overlapping
@@ -277,6 +277,14 @@ impl PendingPublishes {
         }
     }
 
+    /// Records that a subscriber on this node delays the acknowledgement of a logged message.
+    pub(super) fn delayed(&mut self, tag: u64) {
+        if let Some(publish) = self.find(tag) {
+            publish.awaited = publish.awaited.saturating_add(1);
+        }
+        self.held(tag);
+    }
+
     /// Records that a node has received the message and no longer delays it, or that the node's
     /// incarnation has ended.
     pub(super) fn received(&mut self, tag: u64) {
@@ -351,6 +359,7 @@ impl Connection {
 
     /// Handles the end of the steps that delivered a message in one shard.
     pub(super) fn on_fanned_out(&mut self, tag: u64, rejected: bool) {
+        self.routing.choice.committed(tag);
         let report = self.broker.reports_full_queues();
         if let Some(publish) = self.publishes.find(tag) {
             let stored = || "delivered to its sessions in steps".to_owned();
@@ -365,6 +374,15 @@ impl Connection {
     /// Queues the acknowledgement of a rejected message. An MQTT 5.0 publisher gets the reason
     /// code.
     pub(super) fn refuse_publish(&mut self, packet_id: PacketId, qos: Qos, cause: LossCause) {
+        self.free_rejected_packet_id(packet_id);
+        let tag = self.tag();
+        self.publishes.begin(PendingPublish {
+            refused: Some(cause),
+            ..PendingPublish::new(tag, packet_id, qos)
+        });
+    }
+
+    pub(super) fn free_rejected_packet_id(&mut self, packet_id: PacketId) {
         if self.client.version == ProtocolVersion::V5
             && let SessionStore::Transient(session) = &mut self.session_store
         {
@@ -372,11 +390,6 @@ impl Connection {
             let now = clock::timestamp();
             session.apply(now, Input::Pubrel { packet_id }, &mut Vec::new());
         }
-        let tag = self.tag();
-        self.publishes.begin(PendingPublish {
-            refused: Some(cause),
-            ..PendingPublish::new(tag, packet_id, qos)
-        });
     }
 
     /// Sends the PUBACKs and PUBRECs that are due, in the order of the PUBLISHes.

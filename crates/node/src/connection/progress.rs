@@ -31,6 +31,7 @@ impl Connection {
         let oldest = self
             .publishes
             .oldest_tag()
+            .or_else(|| self.routing.choice.oldest_tag())
             .or_else(|| self.parked.oldest_tag());
         oldest.or_else(|| {
             let (received, _) = self.mailbox.traffic.bytes();

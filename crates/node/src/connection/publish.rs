@@ -12,8 +12,11 @@ use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::pending::{PendingPublish, in_flight_bytes};
+use crate::connection::route_choice::Route;
+use crate::connection::routing::Accepted;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::Destination;
+use crate::delivery::newest::Key;
 use crate::delivery::registry::{Delivered, LiveMessage, Source};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared::{SharedMessage, SharedWaiter};
@@ -76,11 +79,16 @@ impl Connection {
         if let Err(resource) = self.broker.admit_message(&message, is_queued) {
             return self.reject_for_shortage(packet_id, &message, resource);
         }
-        if message.retain {
+        if message.retain && !self.broker.logs_messages() {
             self.set_retained(packet_id, message);
         } else {
             let routes = routes.unwrap_or_else(|| self.route(&message));
-            self.forward_to(routes, packet_id, message, None);
+            self.send_in_order(Accepted {
+                packet_id,
+                message,
+                routes,
+                receipts: None,
+            });
         }
         Ok(())
     }
@@ -100,7 +108,7 @@ impl Connection {
         routes.route(&self.client.client_id, message)
     }
 
-    fn forward_to(
+    pub(super) fn forward_to(
         &mut self,
         routes: Routes,
         packet_id: Option<PacketId>,
@@ -192,12 +200,16 @@ impl Connection {
         shards: &[ShardId],
         retained_version: Option<u64>,
     ) {
+        self.routing
+            .choice
+            .begin(tag, message, Route::Direct, shards.len());
         for shard in shards {
             let command = Command::Publish(command::Publish {
                 client_id: self.client.client_id.clone(),
                 epoch: self.client.epoch,
                 message: message.clone(),
                 retained_version,
+                logging: None,
             });
             let delay = self.local.delay_after(*shard, self.idle_time());
             self.command_with_delay(delay, *shard, tag, &command);
@@ -206,7 +218,7 @@ impl Connection {
 
     /// Sends a message to one member of each matching shared subscription. Returns the number of
     /// outcomes to expect.
-    fn send_shared(
+    pub(super) fn send_shared(
         &mut self,
         message: &Message,
         groups: Vec<SharedRoute>,
@@ -246,7 +258,7 @@ impl Connection {
     ) -> (u32, Delivered) {
         let mut remote = 0_u32;
         let mut here = Delivered::default();
-        let mut encoded = None;
+        let (topic, mut encoded) = (&message.topic, None);
         for node in nodes {
             if *node == self.broker.node {
                 here = self.deliver_here(message, tag, retained_version);
@@ -277,9 +289,10 @@ impl Connection {
                     .waits_for
                     .get_or_insert(Destination::Subscribers(*node));
             }
-            if tag.is_none() {
-                self.sent_without_receipt(*node, sent);
+            if let Some(sent) = sent {
+                link.record_topic(sent, Key::of_topic(&self.client.client_id, topic));
             }
+            self.record_sent(*node, sent);
         }
         self.requests.outstanding = self.requests.outstanding.saturating_add(u64::from(remote));
         (remote, here)
@@ -325,6 +338,7 @@ impl Connection {
             hosted.awaiting_pubrel.insert(packet_id);
         }
         let (tag, bytes) = (self.tag(), in_flight_bytes(&message, &routes));
+        self.routing.choice.begin(tag, &message, Route::Direct, 1);
         let nodes = wills::incarnations(&self.local, &routes.nodes);
         let shared = wills::shared_targets(&self.local, routes.shared, Qos::ExactlyOnce);
         let matched = !routes.shards.is_empty() || !nodes.is_empty() || !shared.is_empty();
@@ -342,6 +356,7 @@ impl Connection {
                 nodes,
                 shared,
             },
+            logging: None,
         });
         self.command(self.client.shard, tag, &command);
         self.publishes.begin(PendingPublish {
@@ -398,6 +413,7 @@ impl Connection {
         let client_id = self.client.client_id.as_str();
         match response {
             Response::Published { matched, rejected } => {
+                self.routing.choice.committed(tag);
                 let report = self.broker.reports_full_queues();
                 if let Some(publish) = self.publishes.find(tag) {
                     let stored = || format!("log entry {index}, matched sessions: {matched}");
@@ -411,6 +427,7 @@ impl Connection {
                 Ok(())
             }
             Response::Received { .. } => {
+                self.routing.choice.committed(tag);
                 if let Some(publish) = self.publishes.find(tag) {
                     let stored = || format!("log entry {index}, queued for forwarding");
                     trace::stored(client_id, publish.packet_id, stored);
@@ -423,7 +440,7 @@ impl Connection {
                 Ok(())
             }
             Response::RetainedFull => {
-                self.on_retained_response(tag, None);
+                self.on_retained_full(tag);
                 Ok(())
             }
             Response::ReceiveMaximumExceeded => Err(receive_maximum_exceeded()),

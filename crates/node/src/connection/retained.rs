@@ -37,6 +37,7 @@ mod filters;
 mod pages;
 mod reads;
 mod stores;
+pub(super) mod transit;
 
 pub(super) use filters::FilterRead;
 pub(super) use reads::{Barrier, ReadWait, RetainedReads};

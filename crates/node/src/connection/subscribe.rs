@@ -84,6 +84,9 @@ impl Connection {
                     options,
                     identifier: subscribe.subscription_identifier,
                 };
+                if options.qos == Qos::AtMostOnce {
+                    self.record_lowering(&wanted.filter);
+                }
                 accepted.push((wanted.filter.detached(), subscription));
             }
         }
@@ -147,13 +150,14 @@ impl Connection {
     /// Announces the read of retained messages for the SUBSCRIBE with this tag, judging by the packet alone.
     /// Returns whether there is one.
     fn announce_read(&mut self, tag: u64, accepted: &[(TopicFilter, Subscription)]) -> bool {
-        let mut wanted = Vec::new();
+        let (mut wanted, delivered) = (Vec::new(), self.delivered_versions());
         // Iterate in reverse: if a filter appears twice, its last read is the one that counts.
         let mut again = BTreeSet::new();
         for (filter, subscription) in accepted.iter().rev() {
             let handling = subscription.options.retain_handling;
             if self.requests_retained(filter, handling) {
                 let mut read = FilterRead::new(filter.clone(), subscription);
+                read.delivered_before.clone_from(&delivered);
                 read.is_repeated = again.contains(filter);
                 wanted.push(read);
             }

@@ -8,7 +8,7 @@ use futures::future::select_all;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Epoch, FormerWill, Machine, ShardId, Shards};
 use tokio::sync::{Notify, oneshot, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// How often the shards are polled when no will has changed. Installing a snapshot changes wills
 /// without a notification.
@@ -30,7 +30,6 @@ pub(crate) struct Waiting {
     pub(crate) shard: ShardId,
     pub(crate) client_id: ClientId,
     epoch: Epoch,
-    until: Instant,
     /// Whether a will of the client was published but may not have reached all subscribers.
     is_published: bool,
     /// Never sends a value; dropping it allows the connection to publish.
@@ -38,18 +37,17 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Returns whether the shard has decided the will, the wait has timed out, or the connection
-    /// has closed.
-    fn is_decided(&mut self, machine: &Machine, now: Instant) -> bool {
+    /// Returns whether the shard has decided the will or the connection has closed.
+    fn is_decided(&mut self, machine: &Machine) -> bool {
         let will = machine.former_will(&self.client_id, self.epoch);
         self.is_published = will == Some(FormerWill::Published);
-        will != Some(FormerWill::Waits) || self.until <= now || self.out.is_closed()
+        will != Some(FormerWill::Waits) || self.out.is_closed()
     }
 }
 
 /// Completes when the wills of a client's earlier connections have been delivered.
 #[derive(Debug)]
-pub(crate) struct FormerWillsDelivered(oneshot::Receiver<()>);
+pub(crate) struct FormerWillsDelivered(pub(crate) oneshot::Receiver<()>);
 
 impl FormerWillsDelivered {
     /// Waits for completion. Cancel-safe; must not be called again after it has returned.
@@ -60,7 +58,7 @@ impl FormerWillsDelivered {
 }
 
 impl FormerWills {
-    /// Registers a connection to wait up to `max_wait` for its client's earlier wills. Returns
+    /// Registers a connection to wait for its client's earlier wills. Returns
     /// `None` if no will can arrive late.
     pub(crate) fn wait(
         &self,
@@ -68,7 +66,6 @@ impl FormerWills {
         shard: ShardId,
         client_id: &ClientId,
         epoch: Epoch,
-        max_wait: Duration,
     ) -> Option<FormerWillsDelivered> {
         let replica = shards.shard(shard)?;
         replica.with_machine(|machine| machine.former_will(client_id, epoch))?;
@@ -77,7 +74,6 @@ impl FormerWills {
             shard,
             client_id: client_id.clone(),
             epoch,
-            until: Instant::now() + max_wait,
             is_published: false,
             out,
         };
@@ -90,28 +86,17 @@ impl FormerWills {
     /// wills have been published. O(waiting connections).
     pub(crate) fn take_published(&self, shards: &Shards) -> Vec<Waiting> {
         let mut waiting = self.lock();
-        let now = Instant::now();
         let mut decided = Vec::new();
         for shard in shards.iter() {
             shard.with_machine(|machine| {
                 let is_decided =
-                    |one: &mut Waiting| one.shard == shard.id() && one.is_decided(machine, now);
+                    |one: &mut Waiting| one.shard == shard.id() && one.is_decided(machine);
                 decided.extend(waiting.extract_if(.., is_decided));
             });
         }
         drop(waiting);
-        let (published, others): (Vec<_>, Vec<_>) =
-            decided.into_iter().partition(|one| one.is_published);
-        for one in others {
-            if one.until <= now {
-                let client_id = one.client_id.as_str();
-                tracing::warn!(
-                    client_id, shard = %one.shard,
-                    "timed out waiting for the previous connection's will"
-                );
-            }
-        }
-        published
+        decided.retain(|one| one.is_published);
+        decided
     }
 
     /// Sleeps for `pause`, then waits until the state may have changed.

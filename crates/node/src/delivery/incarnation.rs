@@ -261,6 +261,7 @@ impl LocalIncarnation {
             message,
             retained_version,
             applied: retained_version.map_or_else(Vec::new, |_| self.routes.applied().collect()),
+            after: self.routes.logged.of(client_id),
         })
     }
 

@@ -1,6 +1,6 @@
 //! The messages that other tasks send to a connection.
 
-use codec::{PacketId, Qos, ReasonCode, TopicFilter};
+use codec::{PacketId, Qos, ReasonCode, TopicFilter, TopicName};
 use raft_store::{CloseReason, Effect, Response, RetainedRest};
 use session::group::Loan;
 use session::{Body, Delivery, Resend, Subscription};
@@ -62,6 +62,13 @@ pub(crate) enum Mail {
     },
     /// The session's queue has become empty without a delivery.
     QueueEmptied,
+    /// A subscriber on this node delays the acknowledgement of a logged message. `Released` follows.
+    Delayed {
+        /// Tag of the PUBLISH.
+        tag: u64,
+    },
+    /// The client's earlier messages have passed the outboxes, as the connection has asked to be notified.
+    Forwarded,
     /// A snapshot was installed, or messages in flight were purged.
     Resync {
         /// In-flight packets, in their original order.
@@ -150,6 +157,12 @@ impl Mail {
             Effect::FencesOver { .. }
             | Effect::LiveOutbox { .. }
             | Effect::LendingStarted
+            | Effect::SendAtMostOnce { .. }
+            | Effect::Live { .. }
+            | Effect::LiveSkipped
+            | Effect::WillPublished { .. }
+            | Effect::ValueRejected { .. }
+            | Effect::Fenced { .. }
             | Effect::RouteAdded { .. }
             | Effect::RouteRemoved { .. }
             | Effect::NodeUp { .. }
@@ -172,6 +185,8 @@ impl Mail {
             Self::Released { .. }
             | Self::FannedOut { .. }
             | Self::Visible { .. }
+            | Self::Delayed { .. }
+            | Self::Forwarded
             | Self::Resumed { .. }
             | Self::QueueEmptied
             | Self::Resync { .. }
@@ -194,6 +209,8 @@ impl Mail {
             | Self::Shared { .. }
             | Self::FannedOut { .. }
             | Self::Visible { .. }
+            | Self::Delayed { .. }
+            | Self::Forwarded
             | Self::Close(_) => true,
             Self::Resumed { .. }
             | Self::QueueEmptied
@@ -225,6 +242,8 @@ impl Mail {
             | Self::Released { .. }
             | Self::FannedOut { .. }
             | Self::Visible { .. }
+            | Self::Delayed { .. }
+            | Self::Forwarded
             | Self::QueueEmptied
             | Self::SendPubrel { .. }
             | Self::Live { .. }
@@ -243,6 +262,8 @@ impl Mail {
             | Self::Released { .. }
             | Self::FannedOut { .. }
             | Self::Visible { .. }
+            | Self::Delayed { .. }
+            | Self::Forwarded
             | Self::Resumed { .. }
             | Self::QueueEmptied
             | Self::Resync { .. }
@@ -253,5 +274,16 @@ impl Mail {
             | Self::Close(_) => return Backlog::default(),
         };
         Backlog::of_one(delivery.charged_bytes())
+    }
+
+    /// Returns whether this is the live copy of a retained value of a topic, up to this version.
+    pub(super) fn is_value(&self, topic: &TopicName, version: u64) -> bool {
+        let Self::Live { delivery, .. } = self else {
+            return false;
+        };
+        let Body::Here(stored) = &delivery.body else {
+            return false;
+        };
+        stored.retained_version.is_some_and(|own| own <= version) && stored.message.topic == *topic
     }
 }

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use codec::Qos;
+use codec::{Qos, TopicName};
 use parking_lot::Mutex;
 use raft_store::CloseReason;
 use session::Delivery;
@@ -298,6 +298,14 @@ impl Mailbox {
         let taken = std::mem::take(&mut queue.live);
         queue.behind = queue.behind.plus(taken);
         taken
+    }
+
+    /// Returns whether a retained value of a topic, up to this version, has yet to be taken.
+    pub(crate) fn has_value(&self, topic: &TopicName, version: u64) -> bool {
+        self.lock()
+            .mail
+            .iter()
+            .any(|mail| mail.is_value(topic, version))
     }
 
     /// Records that `behind` of the live messages taken are still unsent, and releases

@@ -5,6 +5,8 @@
 //! position that the peer reports. When the peer's incarnation ends, all waiters are notified,
 //! because its transient sessions no longer exist.
 
+mod receipts;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -23,6 +25,7 @@ use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{LiveAck, LiveFrame, LiveHello, LiveItem};
 use crate::base::thresholds::Threshold;
 use crate::delivery::incarnation::IncarnationId;
+use crate::delivery::newest::NewestByKey;
 use crate::delivery::paused_publishers::PausedPublishers;
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::count;
@@ -64,6 +67,10 @@ struct Queue {
     /// The newest incarnation of the peer that has accepted a stream.
     reached: Incarnation,
     last_sequence: u64,
+    /// The newest item of each publisher and topic.
+    newest_on_topic: NewestByKey,
+    /// The peer is overdue until it has received this item.
+    overdue_sequence: u64,
     items: VecDeque<Waiting>,
     bytes: usize,
     /// Items that the peer has received but whose acknowledgements it is delaying. Bounded by the
@@ -197,30 +204,6 @@ impl Link {
         drop(queue);
         self.queued.notify_one();
         Some(Sent { to, sequence })
-    }
-
-    /// Returns the newest item's position, or `None` if the peer has no incarnation.
-    pub(crate) fn newest(&self) -> Option<Sent> {
-        let queue = self.lock();
-        let sequence = queue.last_sequence;
-        queue.to.map(|to| Sent { to, sequence })
-    }
-
-    /// Waits until the peer has received an item, or that incarnation has ended.
-    pub(crate) async fn received(&self, sent: Sent) {
-        loop {
-            let notified = self.drained.notified();
-            let waits = {
-                let queue = self.lock();
-                let first = queue.items.front();
-                queue.to == Some(sent.to)
-                    && first.is_some_and(|first| first.item.sequence <= sent.sequence)
-            };
-            if !waits {
-                return;
-            }
-            notified.await;
-        }
     }
 
     /// Returns the peer incarnation that items are sent to.

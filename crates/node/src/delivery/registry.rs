@@ -1,6 +1,7 @@
 //! The connections of this node: their mailboxes and their subscriptions on the live plane.
 
 mod deliver;
+mod log_order;
 mod members;
 
 use std::collections::{BTreeMap, HashMap};
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use codec::{ClientId, Message, Timestamp, TopicFilter, TopicName};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
-use raft_store::{ConnectionId, Epoch};
+use raft_store::{CloseReason, ConnectionId, Epoch};
 use router::{Router, SharedTable};
 use session::{StoredMessage, Subscription};
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ use crate::delivery::budget::{BufferBudget, LARGE_BYTES};
 use crate::delivery::connect_order::Tickets;
 use crate::delivery::connection_status::ConnectionDetails;
 use crate::delivery::fan_out::FanOut;
-use crate::delivery::mailbox::Mailbox;
+use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::paused_publishers::Debts;
 
 pub(crate) use deliver::{Delivered, Source};
@@ -41,6 +42,7 @@ pub(crate) struct Registry {
     pub(crate) fan_out: FanOut,
     /// The publishers whose messages wait here without an acknowledgement to delay.
     pub(crate) debts: Arc<Debts>,
+    log_order: log_order::LogOrder,
     budget: Arc<BufferBudget>,
     fences: Mutex<BTreeMap<ClientId, Epoch>>,
     /// Number of fences. Every message checks it, and it is almost always 0.
@@ -61,9 +63,19 @@ struct LiveTable {
 struct LiveConnection {
     client_id: ClientId,
     user: Option<String>,
-    /// Whether the session is hosted in a shard, which then delivers at effective QoS 1 and 2.
-    hosted: bool,
+    service: Service,
     mailbox: Arc<Mailbox>,
+}
+
+/// Which messages this node delivers to a connection. The session's shard delivers the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Service {
+    /// All messages.
+    Transient,
+    /// The messages that are published at QoS 0.
+    Hosted,
+    /// The messages that are published or subscribed to at QoS 0.
+    HostedBeforeVersion9,
 }
 
 /// A message on the live plane.
@@ -79,7 +91,27 @@ pub(crate) struct LiveMessage<'a> {
     pub(crate) since: Option<Instant>,
 }
 
-impl LiveMessage<'_> {
+impl<'a> LiveMessage<'a> {
+    /// Borrows a message whose expiry is by this node's clock.
+    fn of(stored: &'a StoredMessage) -> Self {
+        Self {
+            message: &stored.message,
+            expires_at: stored.expires_at,
+            retained_version: stored.retained_version,
+            since: None,
+        }
+    }
+
+    /// Returns a copy that pins no read buffer.
+    fn detached(&self) -> StoredMessage {
+        StoredMessage {
+            id: 0,
+            message: self.message.detached(),
+            expires_at: self.expires_at,
+            retained_version: self.retained_version,
+        }
+    }
+
     /// Creates a copy for local connections. A large one is charged to the budget, together with
     /// `extra_bytes` that last as long as the copy.
     fn stored(&self, id: u64, extra_bytes: usize, budget: &Arc<BufferBudget>) -> StoredMessage {
@@ -111,6 +143,7 @@ impl Registry {
             tickets: Tickets::default(),
             fan_out: FanOut::default(),
             debts: Arc::default(),
+            log_order: log_order::LogOrder::new(),
             budget: Arc::clone(budget),
             fences: Mutex::default(),
             fence_count: AtomicUsize::default(),
@@ -204,7 +237,10 @@ impl Registry {
     pub(crate) fn client(&self, connection: ConnectionId) -> Option<(ClientId, bool)> {
         let live = self.live.read();
         let joined = live.connections.get(&connection)?;
-        Some((joined.client_id.clone(), joined.hosted))
+        Some((
+            joined.client_id.clone(),
+            joined.service != Service::Transient,
+        ))
     }
 
     /// Returns the mailbox of an open connection.
@@ -219,7 +255,7 @@ impl Registry {
         &self,
         connection: ConnectionId,
         client_id: ClientId,
-        hosted: bool,
+        service: Service,
         mailbox: Arc<Mailbox>,
     ) {
         let mut live = self.live.write();
@@ -228,7 +264,7 @@ impl Registry {
             LiveConnection {
                 client_id,
                 user: None,
-                hosted,
+                service,
                 mailbox,
             },
         );
@@ -268,6 +304,15 @@ impl Registry {
         self.live.read().router.count_matching(&connection, topic)
     }
 
+    /// Closes the connections that have a subscription, because they may have missed messages.
+    pub(crate) fn close_subscribers(&self) {
+        for (id, mailbox) in self.mailboxes() {
+            if self.live.read().router.subscriptions(&id).next().is_some() {
+                mailbox.push(Mail::Close(CloseReason::Behind));
+            }
+        }
+    }
+
     /// Returns whether a connection has a shared subscription.
     pub(crate) fn is_member(&self, connection: ConnectionId) -> bool {
         let live = self.live.read();
@@ -290,7 +335,8 @@ impl Registry {
         let live = self.live.read();
         let transient = live.connections.iter();
         let (mut exact, mut wildcard, mut shared) = (0_usize, 0_usize, 0_usize);
-        for (id, _) in transient.filter(|(_, connection)| !connection.hosted) {
+        for (id, _) in transient.filter(|(_, connection)| connection.service == Service::Transient)
+        {
             let all = live.router.subscriptions(id).count();
             let with = live.router.subscriptions(id);
             let with = with.filter(|(filter, _)| filter.has_wildcards()).count();

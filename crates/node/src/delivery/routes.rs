@@ -14,6 +14,7 @@ use raft_store::{Effect, Incarnation, NodeId, RouteTarget, ShardId};
 use router::{Affinity, RouteTable, Strategies};
 use tokio::sync::{Notify, watch};
 
+use crate::delivery::newest::LoggedEntries;
 use crate::delivery::seen::Seen;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute, SharedRoutes};
 
@@ -25,8 +26,10 @@ thread_local! {
 /// The targets to which one message must be sent.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// Shards, for effective QoS 1 and 2 of persistent sessions.
+    /// Shards, for the persistent sessions that match a QoS 1 or 2 message.
     pub(crate) shards: Vec<ShardId>,
+    /// Whether one of those sessions has subscribed at QoS 1 or 2, and therefore queues the message.
+    pub(crate) is_queued: bool,
     /// Nodes, for the live plane.
     pub(crate) nodes: Vec<NodeId>,
     /// Shared subscription groups; one member of each receives the message.
@@ -97,6 +100,8 @@ pub(crate) struct RouteMap {
     announced: Mutex<BTreeMap<NodeId, Announced>>,
     /// Index of the newest entry applied, per shard.
     applied: Vec<AtomicU64>,
+    /// The entries that each publisher's live messages must follow.
+    pub(crate) logged: LoggedEntries,
     seen: watch::Sender<Seen>,
     /// Notified after each applied entry and each announcement.
     news: Notify,
@@ -117,6 +122,7 @@ impl RouteMap {
             applied: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             seen: watch::Sender::new(seen),
             news: Notify::new(),
+            logged: LoggedEntries::new(shards),
         }
     }
 
@@ -133,7 +139,11 @@ impl RouteMap {
         }
         for target in targets.drain(..) {
             match target {
-                RouteTarget::Shard(shard) => routes.shards.push(shard),
+                RouteTarget::Shard(shard) => {
+                    routes.shards.push(shard);
+                    routes.is_queued = qos != Qos::AtMostOnce;
+                }
+                RouteTarget::ConnectedShard(shard) => routes.shards.push(shard),
                 RouteTarget::Node(node) => routes.nodes.push(node),
                 RouteTarget::NodeAtMostOnce(node) => {
                     if qos == Qos::AtMostOnce {
@@ -141,13 +151,15 @@ impl RouteMap {
                     }
                 }
                 // Used only by shared subscriptions.
-                RouteTarget::ConnectedShard(_) | RouteTarget::GroupQueue(_) => {}
+                RouteTarget::GroupQueue(_) => {}
             }
         }
         TARGETS.set(targets);
         if qos == Qos::AtMostOnce {
             routes.shards.clear();
         }
+        routes.shards.sort_unstable();
+        routes.shards.dedup();
         routes.nodes.sort_unstable();
         routes.nodes.dedup();
         routes

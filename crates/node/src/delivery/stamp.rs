@@ -7,10 +7,10 @@
 use std::time::SystemTime;
 
 use codec::{ClientId, Message, MessageProperties, Qos, Utf8};
+use raft_store::model::command::STAMP_PREFIX;
 
 use crate::base::timestamp;
 
-const PREFIX: &str = "\u{ffff}hf";
 /// The time in Unix milliseconds, followed by one digit for the QoS.
 const TIME: &str = "\u{ffff}hft";
 const CLIENT: &str = "\u{ffff}hfc";
@@ -81,7 +81,7 @@ impl Stamp {
 }
 
 fn is_part((name, _): &(Utf8, Utf8)) -> bool {
-    name.as_bytes().starts_with(PREFIX.as_bytes())
+    name.as_bytes().starts_with(STAMP_PREFIX.as_bytes())
 }
 
 /// Returns whether a message has a stamp, or a part of one.

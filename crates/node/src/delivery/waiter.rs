@@ -64,8 +64,11 @@ impl Waiter for CommandWaiter {
             self.answered(index, Response::Published { matched, rejected });
         }
     }
+}
 
-    fn since(&self) -> Option<Instant> {
+impl CommandWaiter {
+    /// Returns when the PUBLISH that the command forwards arrived.
+    pub(crate) fn since(&self) -> Option<Instant> {
         match self {
             Self::Connection { since, .. } => *since,
             Self::Shared(_) | Self::Claim(_) | Self::Task(_) | Self::None => None,

@@ -20,6 +20,7 @@ pub struct Outline {
     holders: BTreeMap<ClientId, Holder>,
     with_formers: BTreeSet<ClientId>,
     newest_epoch: Epoch,
+    newest_version: u64,
     has_settings: bool,
 }
 
@@ -47,6 +48,7 @@ impl Machine {
             holders: holders.collect(),
             with_formers: with_formers.map(|(id, _)| id.clone()).collect(),
             newest_epoch: self.newest_epoch(),
+            newest_version: self.newest_retained_version(),
             has_settings: !self.settings().is_empty(),
         }
     }
@@ -57,6 +59,7 @@ impl Machine {
     ///   no route is ever missing;
     /// - the members, the settings, then incarnations that started or ended;
     /// - `Close` for connections that this state no longer has;
+    /// - `LiveSkipped` if the skipped entries may have had logged messages;
     /// - `Resumed` for connections that `old` did not have, treating everything in flight as
     ///   already sent;
     /// - `Resync` for connections of hosted sessions that both states have;
@@ -82,6 +85,7 @@ impl Machine {
                 effects.push(Effect::Close { holder, reason });
             }
         }
+        effects.extend(self.skipped_since(old.newest_version));
         for (client_id, record) in self.sessions.iter() {
             self.catch_up_session(client_id, record, &old, &mut effects);
         }

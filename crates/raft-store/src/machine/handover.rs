@@ -45,11 +45,17 @@ impl TakenFrom {
 }
 
 /// Creates an outbox item. The caller must count its reference to the body.
-fn new_item(publisher: &ClientId, body: &NewBody, share: Option<Arc<TopicFilter>>) -> Item {
+pub(super) fn new_item(
+    publisher: &ClientId,
+    body: &NewBody,
+    share: Option<Arc<TopicFilter>>,
+) -> Item {
     Item {
         publisher: publisher.clone(),
         body: body.reference,
         share,
+        logging: None,
+        version_min: body.stored.retained_version.unwrap_or(u64::MAX),
     }
 }
 
@@ -68,11 +74,17 @@ impl Machine {
             message,
             retained_version,
             targets,
+            logging,
         } = received;
+        let logging = self.if_supported(logging);
+        let is_rejected = logging.is_some_and(|it| self.exceeds_retained_limits(&message, it));
         let now = self.time;
         let Some(session) = self.current_session(&client_id, epoch) else {
             return Response::Refused(Refusal::StaleEpoch);
         };
+        if is_rejected && !session.awaiting_pubrel().any(|it| it == packet_id) {
+            return Response::RetainedFull;
+        }
         let mut outputs = Vec::new();
         session.apply(now, Input::ReceiveExactlyOnce { packet_id }, &mut outputs);
         match outputs.first() {
@@ -81,7 +93,9 @@ impl Machine {
             _ => return Response::ReceiveMaximumExceeded,
         }
         self.changes.insert(StateKey::Inbound(client_id.clone()));
-        match self.forward(&client_id, &message, retained_version, targets, effects) {
+        let logged = logging.and_then(|it| self.log_or_relay(&client_id, &message, it, effects));
+        let forwarded = self.forward(&client_id, &message, retained_version, targets, effects);
+        match forwarded.or(logged) {
             Some(number) => Response::Deferred { number },
             None => Response::Received { first: true },
         }
@@ -200,7 +214,7 @@ impl Machine {
         }
     }
 
-    fn put_into_outbox(
+    pub(super) fn put_into_outbox(
         &mut self,
         target: OutboxTarget,
         publisher: &ClientId,
@@ -211,7 +225,8 @@ impl Machine {
     }
 
     /// Adds an item to the outbox, which takes over its reference to the body.
-    pub(super) fn put_item(&mut self, target: OutboxTarget, item: Item) -> u64 {
+    pub(super) fn put_item(&mut self, target: OutboxTarget, mut item: Item) -> u64 {
+        item.version_min = item.version_min.min(self.next_version);
         let number = self.outbox.push(target, item);
         self.changes.insert(StateKey::Outbox(target));
         self.changes.insert(StateKey::OutboxItem(target, number));
@@ -259,6 +274,8 @@ impl Machine {
             publisher: moved_publisher(member, &delivery),
             body: delivery.body.reference(),
             share: delivery.share,
+            logging: None,
+            version_min: u64::MAX,
         };
         self.put_item(OutboxTarget::Unplaced, item);
     }
@@ -301,6 +318,10 @@ impl Machine {
     fn take_outbox_item(&mut self, item: OutboxItem, effects: &mut Vec<Effect>) -> bool {
         let expires_at = self.expiry_in(item.expires_in_ms);
         let (message, version) = (&item.body.message, item.body.retained_version);
+        if let Some(logging) = self.if_supported(item.logging) {
+            self.log_message(&item.publisher, message, expires_at, logging, effects);
+            return true;
+        }
         let Some(filter) = item.share else {
             self.deliver_message(&item.publisher, message, expires_at, version, effects);
             return true;
@@ -431,6 +452,7 @@ impl Machine {
             publisher: item.publisher.clone(),
             body,
             share: item.share.as_deref().cloned(),
+            logging: item.logging,
         }
     }
 

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use codec::ClientId;
 use session::Session;
 
+use super::presence::TAKEOVER;
 use super::steps::SESSION_COST;
 use super::{Machine, NodeRecord};
+use crate::model::batch::{Batch, ProposerId};
 use crate::model::command::{
     CloseReason, Disconnect, Effect, Ending, Refusal, Response, Responses,
 };
@@ -47,7 +49,40 @@ impl NodeRecord {
     }
 }
 
+/// Whether a batch is applied, treated as a duplicate, or refused.
+pub(super) enum Admission {
+    Apply,
+    Repeat(Responses),
+    Refuse(Refusal),
+}
+
 impl Machine {
+    /// Decides whether a batch is new, a duplicate, or from an incarnation that has ended.
+    pub(super) fn admit(&mut self, batch: &Batch, effects: &mut Vec<Effect>) -> Admission {
+        let (node, incarnation) = match batch.proposer {
+            ProposerId::Node { node, incarnation } => (node, incarnation),
+            ProposerId::Outbox { .. } | ProposerId::Idempotent => return Admission::Apply,
+        };
+        let known = self.nodes.get(&node).map(|known| known.incarnation);
+        if known.is_none_or(|known| known < incarnation) {
+            self.begin_incarnation(node, incarnation, effects);
+        }
+        let Some(record) = self.nodes.get(&node) else {
+            return Admission::Refuse(Refusal::Malformed);
+        };
+        if record.incarnation > incarnation || record.down {
+            return Admission::Refuse(Refusal::StaleIncarnation);
+        }
+        if let Some(answers) = record.answers_to(batch.sequence) {
+            return Admission::Repeat(Arc::clone(answers));
+        }
+        // An older batch is a late duplicate. One after a gap is sent again after its predecessor.
+        if batch.sequence != record.last_sequence.saturating_add(1) {
+            return Admission::Refuse(Refusal::Malformed);
+        }
+        Admission::Apply
+    }
+
     /// Returns the newest known incarnation of each node, and whether it was declared down.
     pub fn incarnations(&self) -> impl Iterator<Item = (NodeId, Incarnation, bool)> + '_ {
         self.nodes
@@ -237,7 +272,7 @@ impl Machine {
             .filter(ended)
             .map(|holder| (record.epoch, holder));
         for epoch in former_epochs {
-            self.former_closed(client_id, epoch, Ending::Abnormal, effects);
+            self.former_closed(client_id, epoch, (Ending::Abnormal, TAKEOVER), effects);
         }
         if let Some((epoch, holder)) = current {
             effects.push(Effect::Close {
@@ -256,7 +291,25 @@ impl Machine {
     }
 
     /// Refuses commands of older connections of a client whose session lives elsewhere.
-    pub(super) fn fence(&mut self, client_id: ClientId, epoch: Epoch) -> Response {
+    pub(super) fn fence(
+        &mut self,
+        client_id: ClientId,
+        epoch: Epoch,
+        effects: &mut Vec<Effect>,
+    ) -> Response {
+        if self.has(Feature::CompletedTakeovers) {
+            if let Some(record) = self.sessions.get(&client_id) {
+                // The client's own shard lifts its fence with the last former connection.
+                if record.formers.is_empty() {
+                    return Response::Done;
+                }
+                self.report_takeover(&client_id, TAKEOVER);
+            }
+            effects.push(Effect::Fenced {
+                client_id: client_id.clone(),
+                epoch,
+            });
+        }
         let fence = self.fences.entry(client_id.clone()).or_insert(epoch);
         if *fence > epoch {
             return Response::Refused(Refusal::StaleEpoch);
@@ -276,6 +329,29 @@ impl Machine {
             self.changes.insert(StateKey::Fence(client_id.clone()));
         }
         Response::Done
+    }
+
+    /// Returns whether a connection was taken over, but is neither fenced nor recorded as closed. The newer
+    /// connection has no CONNACK yet.
+    pub(super) fn is_unfenced_former(&self, client_id: &ClientId, epoch: Epoch) -> bool {
+        let Some(record) = self.sessions.get(client_id) else {
+            return false;
+        };
+        // A connection from before cluster version 9 has set no fence in this shard.
+        self.serves_at_most_once(record.epoch)
+            && record.formers.iter().any(|(former, _)| *former == epoch)
+            && self
+                .fences
+                .get(client_id)
+                .is_none_or(|fence| *fence <= epoch)
+    }
+
+    /// Returns whether a client has a former connection that is not recorded as closed.
+    #[must_use]
+    pub fn has_former_connection(&self, client_id: &ClientId) -> bool {
+        self.sessions
+            .get(client_id)
+            .is_some_and(|record| !record.formers.is_empty())
     }
 
     /// Returns whether this connection is fenced or replaced, so that its publishes must be

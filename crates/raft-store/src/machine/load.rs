@@ -149,10 +149,12 @@ impl Machine {
                     next_body,
                     next_version,
                     next_rotation,
+                    first_served_epoch,
                 },
             ) => {
                 (self.time, self.idle.since) = (time, time);
                 self.next_epoch = next_epoch;
+                self.first_served_epoch = first_served_epoch;
                 self.bodies = Bodies::starting_at(next_body);
                 self.set_tables(&loading.tables);
                 self.next_version = next_version;
@@ -280,6 +282,7 @@ impl Machine {
                     publisher,
                     body,
                     share,
+                    logging,
                 },
             ) => {
                 self.wills.record_published(&publisher, self.time);
@@ -287,6 +290,8 @@ impl Machine {
                     publisher,
                     body: self.bodies.read_reference(body)?,
                     share: share.map(Arc::new),
+                    logging,
+                    version_min: 0,
                 };
                 if !self.outbox.restore_item(target, number, item) {
                     return Err(StateError::Missing("the outbox target of an item"));

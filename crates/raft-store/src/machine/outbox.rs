@@ -12,7 +12,7 @@ use codec::{ClientId, TopicFilter};
 use session::BodyRef;
 
 use super::Machine;
-use crate::model::command::{OutboxProgress, OutboxTarget};
+use crate::model::command::{Logging, OutboxProgress, OutboxTarget};
 use crate::model::ids::{Incarnation, NodeId, ShardId};
 
 /// The outbox queues of all targets.
@@ -45,6 +45,11 @@ pub(super) struct Item {
     pub(super) body: BodyRef,
     /// The shared subscription to deliver to one member of.
     pub(super) share: Option<Arc<TopicFilter>>,
+    /// Set if the target is the topic's shard, which has yet to store the message.
+    pub(super) logging: Option<Logging>,
+    /// Neither this item nor a later one has an older version of this shard's retained values. Not
+    /// stored, so it is 0 after a load.
+    pub(super) version_min: u64,
 }
 
 impl Item {
@@ -82,11 +87,10 @@ impl Machine {
         self.outbox.bytes.saturating_sub(self.outbox.member_bytes)
     }
 
-    /// Returns each shard that has items waiting here, with the number of its newest item.
+    /// Returns each shard for which this outbox has had items, with the number of its newest item.
     #[must_use]
     pub fn outbox_ends(&self) -> Vec<(ShardId, u64)> {
-        let waiting = self.outbox.targets.iter();
-        let ends = waiting.filter(|(_, queue)| !queue.items.is_empty());
+        let ends = self.outbox.targets.iter();
         ends.filter_map(|(target, queue)| match target {
             OutboxTarget::Shard(shard) => Some((*shard, queue.next_number.saturating_sub(1))),
             OutboxTarget::Node(..) | OutboxTarget::Unplaced => None,

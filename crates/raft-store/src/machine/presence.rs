@@ -2,8 +2,9 @@
 //! (decision 0070).
 //!
 //! A connection with events takes two more epochs, which precede its own and identify the events.
-//! Wills are published by due time and then by epoch, so the events of a client are in order. A
-//! takeover makes the old connection's event due before the new one's.
+//! Wills are published by due time and then by epoch, so the events of a client are in order. Only the
+//! node of a connection that is taken over knows whether a DISCONNECT came first. The events of both
+//! connections therefore become due when the takeover is complete.
 
 use codec::{ClientId, Message, Timestamp, Utf8, Will};
 
@@ -54,11 +55,25 @@ impl Machine {
     pub(super) fn open_epoch(&mut self, presence: Option<Box<Presence>>) -> Epoch {
         let presence = presence.filter(|_| self.has(Feature::Presence));
         if let (Some(presence), Ok(publisher)) = (presence, ClientId::new(PUBLISHER)) {
-            let connected = self.keep_event(&publisher, presence.connected);
-            self.will_due_now(connected);
+            self.keep_event(&publisher, presence.connected);
             self.keep_event(&publisher, presence.disconnected);
         }
         self.take_epoch()
+    }
+
+    /// Makes the end of a client's last former connection due, and then the start of its newest one.
+    pub(super) fn report_takeover(&mut self, client_id: &ClientId, reason: &str) {
+        let Some(record) = self.sessions.get(client_id) else {
+            return;
+        };
+        let newest = record.epoch.0;
+        if let Some(&(former, _)) = record.formers.last() {
+            self.end_presence(former, reason);
+        }
+        let disconnected = self.wills.get_mut(Epoch(newest.saturating_sub(1)));
+        if disconnected.is_some_and(|kept| kept.is_presence()) {
+            self.will_due_now(Epoch(newest.saturating_sub(2)));
+        }
     }
 
     /// Makes the disconnect event of a connection due, if it has one that is not due yet.
@@ -72,11 +87,10 @@ impl Machine {
         }
     }
 
-    fn keep_event(&mut self, publisher: &ClientId, mut draft: Will) -> Epoch {
+    fn keep_event(&mut self, publisher: &ClientId, mut draft: Will) {
         draft.message.properties.content_type = None;
         let epoch = self.take_epoch();
         self.keep_will(publisher, epoch, draft, (None, None));
-        epoch
     }
 
     fn take_epoch(&mut self) -> Epoch {

@@ -10,6 +10,7 @@ use super::Machine;
 use super::bodies::{NewBody, Referrers};
 use super::steps::JOB_COST;
 use crate::model::command::{Acknowledgement, CloseReason, Effect, Publish, Refusal, Response};
+use crate::model::feature::Feature;
 use crate::model::ids::{Epoch, Holder};
 use crate::model::state::StateKey;
 
@@ -89,7 +90,11 @@ impl Machine {
             epoch,
             message,
             retained_version,
+            logging,
         } = publish;
+        if let Some(logging) = self.if_supported(*logging) {
+            return self.publish_logged(publish, logging, effects);
+        }
         if self.is_stale_publisher(client_id, *epoch) {
             return Response::Refused(Refusal::StaleEpoch);
         }
@@ -179,12 +184,15 @@ impl Machine {
         }
         let max = usize::try_from(self.budget.allowance()).unwrap_or(usize::MAX);
         let is_publisher = |subscriber: &ClientId| subscriber == publisher;
-        let matches = &mut self.matches;
-        let is_wide = (self.router).route(&message.topic, None, max, is_publisher, matches);
+        let mut matches = std::mem::take(&mut self.matches);
+        let is_wide = (self.router).route(&message.topic, None, max, is_publisher, &mut matches);
         self.budget
             .spend(u64::try_from(matches.len()).unwrap_or(u64::MAX));
-        matches.retain(|matched| matched.qos != Qos::AtMostOnce);
-        if matches.is_empty() && !is_wide {
+        matches.retain(|it| {
+            it.qos != Qos::AtMostOnce || self.served_connection(&it.subscriber).is_some()
+        });
+        self.matches = matches;
+        if self.matches.is_empty() && !is_wide {
             return None;
         }
         let retained_topic = retained_version.map(|_| &message.topic);
@@ -213,7 +221,7 @@ impl Machine {
         reached
     }
 
-    /// Delivers a copy to one matching session, unless it receives the message on the live plane.
+    /// Delivers a copy to one matching session.
     pub(super) fn deliver_to(
         &mut self,
         matched: &Match<ClientId>,
@@ -226,6 +234,8 @@ impl Machine {
         }
         let qos = effective_qos(message.qos, matched.qos);
         if qos == Qos::AtMostOnce {
+            let is_sent = self.send_at_most_once(matched, message, effects);
+            reached.matched = reached.matched.saturating_add(is_sent.into());
             return;
         }
         let client_id = &matched.subscriber;
@@ -256,6 +266,10 @@ impl Machine {
                 effects.push(Effect::Dropped { cause });
                 // A QoS 2 publisher cannot be notified.
                 reached.rejected |= message.qos != Qos::ExactlyOnce;
+                if version.is_some() && self.has(Feature::LoggedMessages) {
+                    let (publisher, topic) = (message.publisher.clone(), message.topic.clone());
+                    effects.push(Effect::ValueRejected { publisher, topic });
+                }
             }
         }
         reached.matched = reached.matched.saturating_add(1);

@@ -1,12 +1,12 @@
 //! PURE. The retained messages of this shard, and their delivery to new subscriptions.
 //!
-//! Each `SetRetained`, including one that clears a topic, gets a version from a per-shard counter.
+//! Each value, including one that clears a topic, gets a version from a per-shard counter.
 //! This orders all values of a topic, even across clearing and expiry. Live copies of a retained
 //! message carry its version. During a read of retained messages, the session records the versions
 //! that it receives live and drops any retained copy that is not newer. The last value that a new
 //! subscriber sees is therefore never stale (see `retained_read`).
 
-use codec::{ClientId, TopicFilter, TopicName};
+use codec::{ClientId, Message, Timestamp, TopicFilter, TopicName};
 use session::{Body, Delivery, DropCause};
 
 use super::Machine;
@@ -15,7 +15,7 @@ use super::publish::Offered;
 use super::retained_read::TRACKED_TOPICS_MAX;
 use super::retained_store::RetainedLookup;
 use crate::model::command::{
-    DeliverRetained, Effect, Refusal, Response, RetainedCopy, SetRetained,
+    DeliverRetained, Effect, Refusal, Response, RetainedCopy, RetainedLimits, SetRetained,
 };
 use crate::model::feature::Feature;
 use crate::model::state::StateKey;
@@ -35,21 +35,38 @@ impl Machine {
         if epoch.is_some_and(|epoch| self.is_stale_publisher(client_id, epoch)) {
             return Response::Refused(Refusal::StaleEpoch);
         }
-        let clears = message.payload.is_empty();
-        if !clears && !self.retained.has_room(message, *limits, self.measure()) {
+        if !self.can_retain(message, *limits) {
             return Response::RetainedFull;
         }
+        let version = self.take_version();
+        self.store_value(message, version, self.expiry_of(message));
+        Response::RetainedSet { version }
+    }
+
+    pub(super) fn can_retain(&self, value: &Message, limits: RetainedLimits) -> bool {
+        value.payload.is_empty() || self.retained.has_room(value, limits, self.measure())
+    }
+
+    pub(super) fn take_version(&mut self) -> u64 {
         let version = self.next_version;
         self.next_version = version.saturating_add(1);
-        let topic = message.topic.detached();
-        if clears {
+        version
+    }
+
+    /// Stores a value, or clears its topic if the payload is empty.
+    pub(super) fn store_value(
+        &mut self,
+        value: &Message,
+        version: u64,
+        expires_at: Option<Timestamp>,
+    ) {
+        let topic = value.topic.detached();
+        if value.payload.is_empty() {
             self.retained.remove(&topic);
         } else {
-            let expires_at = self.expiry_of(message);
-            self.retained.insert(message, version, expires_at);
+            self.retained.insert(value, version, expires_at);
         }
         self.changes.insert(StateKey::Retained(topic));
-        Response::RetainedSet { version }
     }
 
     /// Removes the oldest expired messages. Runs on every entry, so it needs no command.
@@ -187,7 +204,11 @@ impl Machine {
         let topic = &copy.message.topic;
         let read = self.reads.get(client_id);
         let wanted_from = read.and_then(|read| read.wanted_from.get(topic));
-        if wanted_from.is_some_and(|from| copy.version < *from)
+        // A live copy raises that bound to one above its own version.
+        let rank = copy
+            .version
+            .saturating_add(u64::from(copy.is_owed && self.has(Feature::LoggedMessages)));
+        if wanted_from.is_some_and(|from| rank < *from)
             || self.fan_outs.will_reach(client_id, topic, copy.version)
         {
             return true;

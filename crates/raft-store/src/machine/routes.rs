@@ -3,17 +3,17 @@
 //! | subscription | granted 1 or 2 | granted 0 |
 //! |---|---|---|
 //! | always | `Shard` | |
-//! | while connected | `NodeAtMostOnce`, and of a shared one `ConnectedShard` | `Node` |
+//! | while connected | `NodeAtMostOnce` | `NodeAtMostOnce` and `ConnectedShard` |
+//! | while connected, if shared | `NodeAtMostOnce` and `ConnectedShard` | `Node` |
 //!
-//! A subscription granted QoS 0 receives every message on the live plane. Others receive only
-//! messages published at QoS 0 that way (DESIGN section 3).
+//! A connection from before cluster version 9 has `Node` for every subscription that is granted QoS 0.
 
 use codec::{ClientId, Qos, TopicFilter};
 use session::Session;
 
 use super::{Machine, is_group_queue};
 use crate::model::command::{Effect, RouteTarget};
-use crate::model::ids::{Holder, NodeId, ShardId};
+use crate::model::ids::{Epoch, NodeId};
 
 /// Whether a subscriber is added to the route table or removed from it.
 #[derive(Clone, Copy)]
@@ -34,14 +34,14 @@ impl Change {
 }
 
 impl Machine {
-    /// Emits the routes of a subscription, including those of its connection if `holder` is set.
+    /// Emits the routes of a subscription, including those of its connection if it has one.
     pub(super) fn route_subscription(
         &self,
         change: Change,
         client_id: &ClientId,
         filter: &TopicFilter,
         granted: Qos,
-        holder: Option<Holder>,
+        connection: Option<(NodeId, Epoch)>,
         out: &mut Vec<Effect>,
     ) {
         if granted != Qos::AtMostOnce {
@@ -50,8 +50,8 @@ impl Machine {
         if is_group_queue(client_id) {
             out.push(change.effect(filter, RouteTarget::GroupQueue(self.shard)));
         }
-        if let Some(holder) = holder {
-            route_connected(change, self.shard, filter, granted, holder.node, out);
+        if let Some(connection) = connection {
+            self.route_connected(change, filter, granted, connection, out);
         }
     }
 
@@ -60,12 +60,12 @@ impl Machine {
         &self,
         change: Change,
         session: &Session,
-        node: NodeId,
+        connection: (NodeId, Epoch),
         out: &mut Vec<Effect>,
     ) {
         for (filter, subscription) in session.subscriptions() {
             let granted = subscription.options.qos;
-            route_connected(change, self.shard, filter, granted, node, out);
+            self.route_connected(change, filter, granted, connection, out);
         }
     }
 
@@ -81,7 +81,7 @@ impl Machine {
                     client_id,
                     filter,
                     granted,
-                    record.holder,
+                    record.holder.map(|it| (it.node, record.epoch)),
                     &mut added,
                 );
             }
@@ -101,25 +101,27 @@ impl Machine {
             effects.extend(self.members_effect());
             effects.extend(self.settings_effect());
             effects.extend(self.lending_effect());
+            effects.extend(self.skipped_since(0));
         }
         effects
     }
-}
 
-fn route_connected(
-    change: Change,
-    shard: ShardId,
-    filter: &TopicFilter,
-    granted: Qos,
-    node: NodeId,
-    out: &mut Vec<Effect>,
-) {
-    if granted == Qos::AtMostOnce {
-        out.push(change.effect(filter, RouteTarget::Node(node)));
-        return;
-    }
-    out.push(change.effect(filter, RouteTarget::NodeAtMostOnce(node)));
-    if filter.is_shared() {
-        out.push(change.effect(filter, RouteTarget::ConnectedShard(shard)));
+    fn route_connected(
+        &self,
+        change: Change,
+        filter: &TopicFilter,
+        granted: Qos,
+        (node, epoch): (NodeId, Epoch),
+        out: &mut Vec<Effect>,
+    ) {
+        let is_at_most_once = granted == Qos::AtMostOnce;
+        if is_at_most_once && (filter.is_shared() || !self.serves_at_most_once(epoch)) {
+            out.push(change.effect(filter, RouteTarget::Node(node)));
+            return;
+        }
+        out.push(change.effect(filter, RouteTarget::NodeAtMostOnce(node)));
+        if is_at_most_once || filter.is_shared() {
+            out.push(change.effect(filter, RouteTarget::ConnectedShard(self.shard)));
+        }
     }
 }

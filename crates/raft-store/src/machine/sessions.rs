@@ -67,13 +67,8 @@ impl Machine {
         if let Some(refusal) = self.refusal_of(&connect) {
             return Response::Refused(refusal);
         }
-        let Connect {
-            client_id,
-            holder,
-            clean_start,
-            ..
-        } = connect;
-        let client_id = self.stored_client_id(&client_id);
+        let (holder, clean_start) = (connect.holder, connect.clean_start);
+        let client_id = self.stored_client_id(&connect.client_id);
         self.return_overdue_jobs(&client_id, effects);
         let epoch = self.open_epoch(connect.presence);
         self.epoch_times.record(self.time, epoch);
@@ -96,7 +91,7 @@ impl Machine {
         self.resume_retained_reads(&client_id);
         let resumed = self.resumed(&client_id, holder, session.as_deref());
         if let Some(session) = &session {
-            self.route_connection(Change::Added, session, holder.node, effects);
+            self.route_connection(Change::Added, session, (holder.node, epoch), effects);
             self.set_shared_connected(&client_id, session, true);
         }
         let former_connections = !formers.is_empty();
@@ -117,6 +112,9 @@ impl Machine {
             is_changed: false,
         };
         self.sessions.insert(client_id.clone(), record);
+        if !former_connections || !self.has(Feature::CompletedTakeovers) {
+            self.report_takeover(&client_id, TAKEOVER);
+        }
         self.on_borrower_connected(&client_id);
         effects.push(resumed);
         let input = Input::Connect {
@@ -197,6 +195,7 @@ impl Machine {
         client_id: &ClientId,
         effects: &mut Vec<Effect>,
     ) -> (Vec<(Epoch, Holder)>, Option<Previous>) {
+        self.report_takeover(client_id, TAKEOVER);
         let Some(mut record) = self.sessions.remove(client_id) else {
             return (Vec::new(), None);
         };
@@ -211,13 +210,17 @@ impl Machine {
         };
         if let Some(holder) = record.holder {
             formers.push((record.epoch, holder));
-            self.end_presence(record.epoch, TAKEOVER);
             effects.push(Effect::Close {
                 holder,
                 reason: CloseReason::TakenOver,
             });
             if let Some(Hosted { session, .. }) = &previous.session {
-                self.route_connection(Change::Removed, session, holder.node, effects);
+                self.route_connection(
+                    Change::Removed,
+                    session,
+                    (holder.node, record.epoch),
+                    effects,
+                );
             }
             self.pause_retained_reads(client_id);
         }
@@ -283,18 +286,20 @@ impl Machine {
             ..
         } = disconnect;
         let (epoch, ending) = (*epoch, *ending);
+        let reason = disconnect.reason.as_ref().map(codec::Utf8::as_str);
         let session_expiry_interval_s = *session_expiry_interval_s;
         let Some(record) = self.sessions.get_mut(client_id) else {
             return Response::Refused(Refusal::StaleEpoch);
         };
         if record.epoch != epoch {
-            return self.former_closed(client_id, epoch, ending, effects);
+            let reason = reason.unwrap_or(TAKEOVER);
+            return self.former_closed(client_id, epoch, (ending, reason), effects);
         }
         let Some(holder) = record.holder.take() else {
             return Response::Refused(Refusal::StaleEpoch);
         };
-        let reason = disconnect.reason.as_ref();
-        self.end_presence(epoch, reason.map_or(NODE_DOWN, codec::Utf8::as_str));
+        self.report_takeover(client_id, TAKEOVER);
+        self.end_presence(epoch, reason.unwrap_or(NODE_DOWN));
         self.forget_held(client_id, &holder);
         self.changes.insert(StateKey::Session(client_id.clone()));
         let Some(record) = self.sessions.get_mut(client_id) else {
@@ -310,7 +315,7 @@ impl Machine {
             session_expiry_interval_s.unwrap_or_else(|| session.session_expiry_interval_s());
         self.close_will(epoch, ending, SessionEnd::after(self.time, interval_s));
         self.pause_retained_reads(client_id);
-        self.route_connection(Change::Removed, session, holder.node, effects);
+        self.route_connection(Change::Removed, session, (holder.node, epoch), effects);
         if interval_s == 0 {
             self.discard(client_id, hosted, effects);
             self.forget_if_empty(client_id);
@@ -353,9 +358,16 @@ impl Machine {
         &mut self,
         client_id: &ClientId,
         epoch: Epoch,
-        ending: Ending,
+        (ending, reason): (Ending, &str),
         effects: &mut Vec<Effect>,
     ) -> Response {
+        let last = self
+            .sessions
+            .get(client_id)
+            .and_then(|it| it.formers.last());
+        if last.is_some_and(|(last, _)| *last == epoch) {
+            self.report_takeover(client_id, reason);
+        }
         let Some(record) = self.sessions.get_mut(client_id) else {
             return Response::Refused(Refusal::StaleEpoch);
         };
@@ -372,6 +384,9 @@ impl Machine {
                 client_id: client_id.clone(),
                 epoch: record.epoch,
             });
+            if self.has(Feature::CompletedTakeovers) {
+                self.fence_end(client_id, Epoch(u64::MAX));
+            }
         }
         match ending {
             Ending::Normal => self.remove_will(epoch),

@@ -144,6 +144,7 @@ impl Machine {
                 next_body: self.bodies.next,
                 next_version: self.next_version,
                 next_rotation: self.next_rotation,
+                first_served_epoch: self.first_served_epoch,
             }),
             StateKey::ClusterVersion => self.version_record(),
             StateKey::Replica(node) => self.replica_record(*node),
@@ -196,6 +197,7 @@ impl Machine {
                     publisher: item.publisher.clone(),
                     body: item.body.id,
                     share: item.share.as_deref().cloned(),
+                    logging: item.logging,
                 })
             }
             StateKey::RetainedRead(client_id) => {

@@ -9,7 +9,7 @@ use super::Machine;
 use super::routes::Change;
 use crate::model::command::{Effect, Refusal, Response, Subscribe};
 use crate::model::feature::Feature;
-use crate::model::ids::{Epoch, Holder};
+use crate::model::ids::{Epoch, NodeId};
 use crate::model::state::StateKey;
 
 impl Machine {
@@ -59,7 +59,7 @@ impl Machine {
                 client_id,
                 &filter,
                 qos,
-                Some(holder),
+                Some((holder.node, epoch)),
                 effects,
             );
             if let Some(replaced) = replaced {
@@ -68,7 +68,7 @@ impl Machine {
                     client_id,
                     &filter,
                     replaced,
-                    Some(holder),
+                    Some((holder.node, epoch)),
                     effects,
                 );
             }
@@ -103,7 +103,13 @@ impl Machine {
         for filter in filters {
             let removed = self.granted(client_id, filter);
             if let Some(removed) = removed {
-                self.forget_subscription(client_id, filter, removed, Some(holder), effects);
+                self.forget_subscription(
+                    client_id,
+                    filter,
+                    removed,
+                    Some((holder.node, epoch)),
+                    effects,
+                );
                 self.set_retained_rest(client_id, filter, None);
                 let filter = filter.clone();
                 self.apply_to_session(client_id, Input::Unsubscribe { filter });
@@ -137,14 +143,14 @@ impl Machine {
         }
     }
 
-    /// Removes a subscription from the indexes and routes. `holder` is `None` if the connection's
+    /// Removes a subscription from the indexes and routes. `connection` is `None` if the connection's
     /// routes are already removed.
     pub(super) fn forget_subscription(
         &mut self,
         client_id: &ClientId,
         filter: &TopicFilter,
         granted: Qos,
-        holder: Option<Holder>,
+        connection: Option<(NodeId, Epoch)>,
         effects: &mut Vec<Effect>,
     ) {
         if filter.is_shared() {
@@ -152,7 +158,14 @@ impl Machine {
         } else {
             self.router.remove(client_id, filter);
         }
-        self.route_subscription(Change::Removed, client_id, filter, granted, holder, effects);
+        self.route_subscription(
+            Change::Removed,
+            client_id,
+            filter,
+            granted,
+            connection,
+            effects,
+        );
         self.changes
             .insert(StateKey::Subscription(client_id.clone(), filter.clone()));
     }

@@ -229,6 +229,7 @@ impl Tested {
             epoch: Epoch(1),
             message,
             retained_version,
+            logging: None,
         });
         self.apply(&command).1
     }
@@ -350,6 +351,7 @@ fn each_effect_is_told_with_its_command() {
             epoch: Epoch(1),
             message: message(topic, topic, Qos::AtLeastOnce),
             retained_version: None,
+            logging: None,
         })
     };
     let commands = [publish("t"), publish("nobody"), publish("t")];

@@ -10,6 +10,7 @@ use super::Machine;
 use crate::model::batch::batches_in_flight_max;
 use crate::model::command::{Effect, Response};
 use crate::model::feature::Feature;
+use crate::model::ids::Epoch;
 use crate::model::state::{StateKey, StateRecord};
 
 /// The version of the first release, which applies until an entry raises it.
@@ -56,6 +57,10 @@ impl Machine {
             }
             if Feature::JobRules.is_in(version) && !self.has(Feature::JobRules) {
                 self.start_job_rules(effects);
+            }
+            if Feature::LoggedMessages.is_in(version) {
+                self.first_served_epoch
+                    .get_or_insert(Epoch(self.next_epoch));
             }
             self.cluster_version = version;
             self.changes.insert(StateKey::ClusterVersion);

@@ -346,6 +346,7 @@ impl Machine {
             targets,
             payload,
             stamp,
+            logging,
         } = will;
         let now = self.time;
         let kept = self.wills.kept.get(&epoch);
@@ -363,6 +364,14 @@ impl Machine {
         let KeptWill {
             client_id, will, ..
         } = kept;
+        if self.has(Feature::LoggedMessages) {
+            effects.push(Effect::WillPublished {
+                client_id: client_id.clone(),
+            });
+        }
+        if let Some(logging) = self.if_supported(logging) {
+            self.log_or_relay(&client_id, &will.message, logging, effects);
+        }
         self.forward(
             &client_id,
             &will.message,

@@ -18,7 +18,8 @@ mod sessions;
 
 pub use effect::{CloseReason, Effect, RouteTarget};
 pub use messages::{
-    Publish, PublishShared, PublishWill, ReceiveExactlyOnce, SetRetained, TakeOutbox, Targets,
+    Logging, Publish, PublishShared, PublishWill, ReceiveExactlyOnce, STAMP_PREFIX, SetRetained,
+    TakeOutbox, Targets,
 };
 pub use session::sender::Acknowledgement;
 pub use sessions::{
@@ -169,8 +170,7 @@ pub enum Command {
     DeclareSink(Box<DeclareSink>),
     /// Changes the queues of shared subscriptions. Requires cluster version 8.
     Group(Box<GroupCommand>),
-    /// Refuses further commands from older connections of a client whose session is hosted
-    /// elsewhere.
+    /// Refuses further commands from older connections of a client.
     Fence {
         /// Client whose older connections are refused.
         client_id: ClientId,
@@ -232,6 +232,8 @@ pub struct OutboxItem {
     pub expires_in_ms: Option<u64>,
     /// The shared subscription to deliver to one member of; `None` for all matching subscribers.
     pub share: Option<TopicFilter>,
+    /// Set if the target is the topic's shard, which has yet to store the message.
+    pub logging: Option<Logging>,
 }
 
 /// A message waiting in an outbox.
@@ -243,6 +245,8 @@ pub struct WaitingItem {
     pub body: Body,
     /// The shared subscription to deliver to one member of; `None` for all matching subscribers.
     pub share: Option<TopicFilter>,
+    /// Set if the target is the topic's shard, which has yet to store the message.
+    pub logging: Option<Logging>,
 }
 
 impl WaitingItem {
@@ -255,6 +259,7 @@ impl WaitingItem {
             expires_in_ms: content.expires_at.map(left),
             body: content,
             share: self.share,
+            logging: self.logging,
         }
     }
 }
@@ -335,7 +340,7 @@ pub enum Response {
         /// version so far, or 0 if there is none. Increases within a shard.
         version: u64,
     },
-    /// Response to `SetRetained`: a retained message limit is reached, and nothing was changed.
+    /// Response to a retained message: a retained message limit is reached, and nothing was changed.
     RetainedFull,
     /// Response to `DeliverRetained`: the copies were queued up to the queue's capacity.
     RetainedDelivered {

@@ -52,6 +52,11 @@ pub enum Feature {
     /// A suspect job is lent beside others, a decline stands until it is withdrawn, loans pass a member's own
     /// queue, and one command reaches every matching group.
     JobRules,
+    /// The entry that stores a retained value also delivers it, and a shard serves the QoS 0 subscriptions of its
+    /// sessions with QoS 1 and 2 messages.
+    LoggedMessages,
+    /// A takeover is complete once the former connection is recorded as closed, or fenced in its own shard.
+    CompletedTakeovers,
 }
 
 impl Feature {
@@ -77,7 +82,9 @@ impl Feature {
             | Self::SeatRows
             | Self::KeptRoom
             | Self::WrappedRows
-            | Self::JobRules => 9,
+            | Self::JobRules
+            | Self::LoggedMessages
+            | Self::CompletedTakeovers => 9,
         }
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use codec::{ClientId, Message, PacketId, Qos, Timestamp, TopicFilter, TopicName, Utf8, Will};
 use session::{Delivery, DeliveryRecord, Lookahead, SessionMeta, Subscription};
 
-use crate::model::command::{OutboxTarget, Responses, RetainedRest};
+use crate::model::command::{Logging, OutboxTarget, Responses, RetainedRest};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ReplicaId, ShardId};
 use crate::model::lending::{LendingKey, LendingRecord};
 use crate::model::member_table::MemberTable;
@@ -89,6 +89,8 @@ pub enum StateRecord {
         next_version: u64,
         /// The round-robin counter for shared subscriptions.
         next_rotation: u64,
+        /// The first connection whose QoS 0 subscriptions the shard serves. Set from cluster version 9 on.
+        first_served_epoch: Option<Epoch>,
     },
     /// The newest batch format that every member reads.
     ClusterVersion(u32),
@@ -196,6 +198,8 @@ pub enum StateRecord {
         body: u64,
         /// The shared subscription that it is for.
         share: Option<TopicFilter>,
+        /// Set if the target is the topic's shard, which has yet to store the message.
+        logging: Option<Logging>,
     },
     /// The versions that a session received live during a read of retained messages.
     RetainedRead {

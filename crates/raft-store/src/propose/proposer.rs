@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
@@ -22,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::machine::Applied;
 use crate::model::batch::{Batch, ProposerId, weight};
-use crate::model::command::{Command, Effect, Response};
+use crate::model::command::{Command, Response};
 use crate::model::encoding::encode_command;
 use crate::model::ids::ShardId;
 use crate::propose::forward::Forwarder;
@@ -53,11 +54,6 @@ pub trait Waiter: Send + 'static {
     {
         let matched = 1;
         self.answered(index, Response::Published { matched, rejected });
-    }
-
-    /// Returns when the command's data reached this node, if its latency is measured.
-    fn since(&self) -> Option<Instant> {
-        None
     }
 }
 
@@ -205,26 +201,26 @@ impl<W: Waiter> Proposer<W> {
         }
     }
 
-    /// Call this, in order, for every entry that the local replica of the shard applies. If the
-    /// entry completes this stream's batch in flight, returns [`Waiter::since`] of each of its
-    /// commands.
-    pub fn on_applied(&self, index: u64, applied: &Applied) -> Vec<Option<Instant>> {
-        let since = self.deliver_responses(index, applied);
-        let mut deferred = self.deferred.lock();
-        if deferred.is_empty() {
-            return since;
+    /// Passes a response from [`Self::take_responses`] to its waiter.
+    pub fn respond(&self, index: u64, waiter: W, response: Response) {
+        if let Response::Deferred { number } = response {
+            waiter.deferred();
+            self.deferred.lock().insert(number, waiter);
+        } else {
+            waiter.answered(index, response);
         }
-        for effect in &applied.effects {
-            if let Effect::FannedOut { numbers, rejected } = effect {
-                for (_, waiter) in deferred.extract_if(numbers.clone(), |_, _| true) {
-                    waiter.fanned_out(index, *rejected);
-                }
-            }
-        }
-        since
     }
 
-    fn deliver_responses(&self, index: u64, applied: &Applied) -> Vec<Option<Instant>> {
+    /// Notifies the waiters of the deferred messages whose steps have ended in this entry.
+    pub fn on_fanned_out(&self, index: u64, numbers: RangeInclusive<u64>, rejected: bool) {
+        for (_, waiter) in self.deferred.lock().extract_if(numbers, |_, _| true) {
+            waiter.fanned_out(index, rejected);
+        }
+    }
+
+    /// Returns the waiter and the response of each command, if this proposer awaits the batch that the local
+    /// replica has applied.
+    pub fn take_responses(&self, applied: &Applied) -> Vec<(W, Response)> {
         if applied.proposer != self.id {
             return Vec::new();
         }
@@ -240,17 +236,7 @@ impl<W: Waiter> Proposer<W> {
             return Vec::new();
         }
         self.answered.notify_one();
-        let answered = answered.into_iter().map(|(waiter, response)| {
-            let since = waiter.since();
-            if let Response::Deferred { number } = response {
-                waiter.deferred();
-                self.deferred.lock().insert(number, waiter);
-            } else {
-                waiter.answered(index, response);
-            }
-            since
-        });
-        answered.collect()
+        answered
     }
 
     /// Drives the stream until the task is aborted.

@@ -48,6 +48,7 @@ pub(crate) fn publish(name: &str, payload: Vec<u8>) -> Command {
             properties: MessageProperties::default(),
         },
         retained_version: None,
+        logging: None,
     })
 }
 

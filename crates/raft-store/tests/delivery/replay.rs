@@ -216,6 +216,7 @@ impl Run {
                     version,
                     identifier: None,
                     expires_in_ms: None,
+                    is_owed: false,
                 });
             }
         }

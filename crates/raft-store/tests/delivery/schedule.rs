@@ -438,6 +438,7 @@ impl Run {
             epoch: Epoch(1),
             message,
             retained_version,
+            logging: None,
         };
         self.cluster.commit(self.now, &Command::Publish(publish));
     }

@@ -185,6 +185,7 @@ impl Race {
                         epoch: Epoch(1),
                         message,
                         retained_version: Some(version),
+                        logging: None,
                     }));
                 }
             }
@@ -324,6 +325,7 @@ impl Race {
             qos: Qos::ExactlyOnce,
             identifier: None,
             expires_in_ms: None,
+            is_owed: false,
         });
         let copies: Vec<_> = copies.filter(|copy| copy.version <= newest).collect();
         let reader = self.reader.as_mut().unwrap();

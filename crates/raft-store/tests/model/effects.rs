@@ -32,7 +32,7 @@ pub(crate) fn by_listener(effects: &[Effect]) -> BTreeMap<Listener, Vec<Effect>>
             Effect::LiveOutbox {
                 node, incarnation, ..
             } => Listener::Node(*node, *incarnation),
-            Effect::NodeUp { .. } | Effect::NodeDown { .. } | Effect::Members(_) | Effect::Settings(_) | Effect::LendingStarted => Listener::Cluster,
+            Effect::NodeUp { .. } | Effect::NodeDown { .. } | Effect::Members(_) | Effect::Settings(_) | Effect::LendingStarted | Effect::SendAtMostOnce { .. } | Effect::Live { .. } | Effect::LiveSkipped | Effect::WillPublished { .. } | Effect::ValueRejected { .. } | Effect::Fenced { .. } => Listener::Cluster,
             Effect::Dropped { .. } | Effect::FannedOut { .. } => Listener::Metrics,
             Effect::RouteAdded { .. }
             | Effect::RouteRemoved { .. }
@@ -91,6 +91,12 @@ fn with_bodies(mut effect: Effect, change: &mut dyn FnMut(&Body) -> Body) -> Eff
         | Effect::QueueEmptied { .. }
         | Effect::Lend { .. }
         | Effect::LendingStarted
+        | Effect::SendAtMostOnce { .. }
+        | Effect::Live { .. }
+        | Effect::LiveSkipped
+        | Effect::WillPublished { .. }
+        | Effect::ValueRejected { .. }
+        | Effect::Fenced { .. }
         | Effect::Close { .. }
         | Effect::FencesOver { .. }
         | Effect::RouteAdded { .. }

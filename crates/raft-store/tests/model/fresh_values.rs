@@ -168,6 +168,7 @@ impl Race {
                         epoch: Epoch(1),
                         message,
                         retained_version: Some(version),
+                        logging: None,
                     }));
                 }
             }
@@ -296,6 +297,7 @@ fn copy(retained: naive_shard::Retained) -> RetainedCopy {
         qos: Qos::AtLeastOnce,
         identifier: None,
         expires_in_ms: None,
+        is_owed: false,
     }
 }
 

@@ -251,6 +251,7 @@ impl NaiveShard {
                 epoch,
                 message,
                 retained_version,
+                ..
             }) => {
                 return self.publish(&client_id, epoch, message, retained_version);
             }
@@ -308,6 +309,7 @@ impl NaiveShard {
                         nodes,
                         shared,
                     },
+                ..
             }) => {
                 let from = (&client_id, epoch, packet_id);
                 let body = self.body(message, None, retained_version);
@@ -592,6 +594,7 @@ impl NaiveShard {
                 publisher: client_id.clone(),
                 body: delivery.body,
                 share: delivery.share.map(|share| TopicFilter::clone(&share)),
+                logging: None,
             };
             self.put(OutboxTarget::Unplaced, item);
         }

@@ -110,7 +110,10 @@ impl NodeView {
                         CloseReason::TakenOver => transcript.is_closed = true,
                         // Of the former, whoever missed it hears nothing: the messages are gone.
                         // The latter concerns a node that is over.
-                        CloseReason::QueueFull | CloseReason::NodeDown | CloseReason::Kicked => {}
+                        CloseReason::QueueFull
+                        | CloseReason::NodeDown
+                        | CloseReason::Kicked
+                        | CloseReason::Behind => {}
                     }
                 }
                 Effect::LiveOutbox {

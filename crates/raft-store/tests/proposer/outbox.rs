@@ -318,6 +318,7 @@ impl Draining {
                         nodes: Vec::new(),
                         shared: if is_shared { vec![share] } else { vec![] },
                     },
+                    logging: None,
                 }));
         assert_eq!(answer, Response::Received { first: true });
         self.source.commit(&Command::Release {

@@ -453,6 +453,7 @@ impl Sharing {
                 nodes: Vec::new(),
                 shared: vec![(filter(SHARE), target)],
             },
+            logging: None,
         });
         let first = self.commit(shard, &receive)?;
         prop_assert_eq!(first, Response::Received { first: true });
@@ -819,6 +820,7 @@ impl Sharing {
                     shared: Vec::new(),
                 },
                 payload: None,
+                logging: None,
             });
             self.shards[shard].propose(&publish);
         }

@@ -51,10 +51,6 @@ impl Sender {
     /// Holds a QoS 0 delivery until the session's positions below `mark` are sent; by default,
     /// everything that it has now.
     pub(super) fn hold(&mut self, delivery: Delivery, mark: Option<u64>, step: &mut Step<'_>) {
-        // Holding tracks the topic anew, so decide first whether its eviction matters.
-        if matches!(&delivery.body, Body::Here(message) if self.is_superseded(message, step)) {
-            return step.out.push(Output::Dropped(Loss::Superseded));
-        }
         self.order
             .get_or_insert_default()
             .hold(delivery, mark, step);
@@ -114,7 +110,11 @@ impl Sender {
         match order.age(topic, version, step) {
             Age::Current => false,
             Age::Superseded => true,
-            Age::Unknown => step.facts.stored_version(topic) > Some(version),
+            Age::Unknown => match step.facts.stored_version(topic) {
+                Some(stored) => stored > version,
+                // A newer message has cleared the topic, unless this one did.
+                None => !message.message.payload.is_empty(),
+            },
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) struct RetainedOrder {
     kept: usize,
     /// Counts the uses of topics.
     clock: usize,
-    /// The newest version of a stored copy whose topic was evicted, per shard.
+    /// The newest version that was sent or found on an evicted topic, per shard.
     evicted: BTreeMap<u16, u64>,
     /// In the order of arrival.
     held: VecDeque<Held>,
@@ -45,8 +45,11 @@ struct Topic {
     used: usize,
     /// The newest version that was sent.
     sent: u64,
-    /// The shard and version of the stored copy that a read has found.
-    found: Option<(u16, u64)>,
+    shard: u16,
+    /// The newest version that may have been sent before the topic was last evicted.
+    forgotten: u64,
+    /// The version of the stored copy that a read has found.
+    found: Option<u64>,
     /// Number of held messages, and their newest version.
     held: usize,
     newest_held: u64,
@@ -64,7 +67,7 @@ struct Held {
 pub(super) enum Age {
     Current,
     Superseded,
-    /// The topic was evicted, and a newer stored copy may have been sent.
+    /// The topic was evicted, and a newer value may have been sent.
     Unknown,
 }
 
@@ -78,6 +81,7 @@ impl RetainedOrder {
     pub(super) fn age(&self, topic: &TopicName, version: u64, step: &Step<'_>) -> Age {
         match self.topics.get(&key(topic)) {
             Some(known) if known.sent > version => Age::Superseded,
+            Some(known) if known.sent == 0 && known.forgotten > version => Age::Unknown,
             None if self.evicted.get(&step.facts.shard_of(topic)) > Some(&version) => Age::Unknown,
             Some(_) | None => Age::Current,
         }
@@ -89,19 +93,19 @@ impl RetainedOrder {
             .topics
             .get(&key(&message.message.topic))
             .and_then(|it| it.found);
-        found.is_some_and(|(_, version)| Some(version) == message.retained_version)
+        found.is_some() && found == message.retained_version
     }
 
     pub(super) fn record_sent(&mut self, topic: &TopicName, version: u64, step: &mut Step<'_>) {
-        let topic = self.touch(key(topic), step);
+        let topic = self.touch(topic, step);
         topic.sent = topic.sent.max(version);
     }
 
     pub(super) fn record_found(&mut self, topic: &TopicName, version: u64, step: &mut Step<'_>) {
-        self.touch(key(topic), step).found = Some((step.facts.shard_of(topic), version));
+        self.touch(topic, step).found = Some(version);
     }
 
-    fn touch(&mut self, key: u64, step: &mut Step<'_>) -> &mut Topic {
+    fn touch(&mut self, name: &TopicName, step: &mut Step<'_>) -> &mut Topic {
         let recent = step.facts.bounds().sent_versions;
         if self.topics.len() >= self.kept.max(recent).saturating_mul(2) {
             step.out
@@ -109,7 +113,14 @@ impl RetainedOrder {
             self.evict(self.clock.saturating_sub(recent));
         }
         self.clock = self.clock.saturating_add(1);
-        let topic = self.topics.entry(key).or_default();
+        let topic = self.topics.entry(key(name)).or_insert_with(|| {
+            let shard = step.facts.shard_of(name);
+            Topic {
+                shard,
+                forgotten: self.evicted.get(&shard).copied().unwrap_or(0),
+                ..Topic::default()
+            }
+        });
         topic.used = self.clock;
         topic
     }
@@ -117,9 +128,9 @@ impl RetainedOrder {
     fn evict(&mut self, used_until: usize) {
         self.topics.retain(|_, topic| {
             let stays = topic.held > 0 || topic.used > used_until;
-            if let Some((shard, version)) = topic.found.filter(|_| !stays) {
-                let newest = self.evicted.entry(shard).or_default();
-                *newest = version.max(*newest);
+            if !stays {
+                let newest = self.evicted.entry(topic.shard).or_default();
+                *newest = topic.sent.max(topic.found.unwrap_or(0)).max(*newest);
             }
             stays
         });
@@ -142,7 +153,7 @@ impl RetainedOrder {
             return;
         };
         let (key, version) = (key(&stored.message.topic), stored.retained_version);
-        let topic = self.touch(key, step);
+        let topic = self.touch(&stored.message.topic, step);
         topic.held += 1;
         topic.newest_held = topic.newest_held.max(version.unwrap_or(0));
         self.held_bytes = self.held_bytes.saturating_add(bytes_of(&delivery));
@@ -206,6 +217,25 @@ impl RetainedOrder {
     pub(super) fn release(&mut self, first_unsent: u64) -> Option<Delivery> {
         self.marks.pop_front_if(|mark| *mark <= first_unsent)?;
         Some(self.pop_oldest()?.delivery)
+    }
+
+    /// Returns the oldest held message on the topic of a queued value, if an older value is held. That value
+    /// has waited only because both were stored before it got its mark.
+    pub(super) fn release_before(&mut self, queued: &StoredMessage) -> Option<Delivery> {
+        let version = queued.retained_version?;
+        if !self.holds(&queued.message.topic) {
+            return None;
+        }
+        let key = key(&queued.message.topic);
+        let mut of_topic = self.held.iter().filter(|it| it.key == key);
+        if of_topic.find_map(|it| it.version)? >= version {
+            return None;
+        }
+        let position = self.held.iter().position(|it| it.key == key)?;
+        self.marks.remove(position);
+        let held = self.held.remove(position)?;
+        self.forget(&held);
+        Some(held.delivery)
     }
 
     /// Removes the oldest held message before it is due, if they exceed the bound. Also returns whether

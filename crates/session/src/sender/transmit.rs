@@ -68,6 +68,42 @@ impl Sender {
         (self.queue).pop_front_if(|next| has_quota && !in_flight.contains(next.packet_id))
     }
 
+    /// Returns whether a delivery may be the live copy of a message that a read also finds.
+    fn may_be_live(&self, next: &Assigned) -> bool {
+        self.transmission(next.position) == Transmission::First
+            && self.is_hosted
+            && next.delivery.share.is_none()
+    }
+
+    fn publish_assigned(
+        &mut self,
+        next: Assigned,
+        message: Arc<StoredMessage>,
+        step: &mut Step<'_>,
+    ) {
+        let (may_be_live, transmission) =
+            (self.may_be_live(&next), self.transmission(next.position));
+        if may_be_live && message.retained_version.is_some() {
+            step.out.push(Output::Admitted {
+                message: Arc::clone(&message),
+                after: None,
+            });
+        }
+        self.in_flight.sent(&next);
+        self.record_sent(
+            may_be_live.then_some(next.position),
+            &next.delivery,
+            &message,
+            step,
+        );
+        step.out.push(Output::Publish {
+            packet_id: Some(next.packet_id),
+            delivery: next.delivery,
+            message,
+            transmission,
+        });
+    }
+
     /// Returns the delivery if it must wait at the head of the queue.
     fn send_assigned(&mut self, next: Assigned, step: &mut Step<'_>) -> Option<Assigned> {
         let message = step.facts.message(&next.delivery.body);
@@ -89,7 +125,6 @@ impl Sender {
         // An earlier connection is assumed to have sent it [MQTT-4.4.0-1], unless it was denied.
         let is_expired = (message.expires_at).is_some_and(|at| at <= step.facts.session_time())
             && (is_first || step.facts.was_denied(topic));
-        let may_be_live = is_first && self.is_hosted && next.delivery.share.is_none();
         let standing = if is_expired {
             Standing::Dropped(Some(Loss::Expired))
         } else if !step.facts.may_receive(topic) {
@@ -99,7 +134,7 @@ impl Sender {
                 self.deny(next, topic, step);
             }
             return None;
-        } else if may_be_live {
+        } else if self.may_be_live(&next) {
             self.standing_of_assigned(&next, &message, step)
         } else {
             Standing::Current
@@ -119,25 +154,15 @@ impl Sender {
                 return Some(next);
             }
             Standing::Current => {
-                if may_be_live && message.retained_version.is_some() {
-                    step.out.push(Output::Admitted {
-                        message: Arc::clone(&message),
-                        after: None,
-                    });
+                if let Some(older) = self
+                    .order
+                    .as_mut()
+                    .and_then(|it| it.release_before(&message))
+                {
+                    self.send_at_most_once(older, step);
+                    return Some(next);
                 }
-                self.in_flight.sent(&next);
-                self.record_sent(
-                    may_be_live.then_some(next.position),
-                    &next.delivery,
-                    &message,
-                    step,
-                );
-                step.out.push(Output::Publish {
-                    packet_id: Some(next.packet_id),
-                    delivery: next.delivery,
-                    message,
-                    transmission,
-                });
+                self.publish_assigned(next, message, step);
             }
         }
         None

@@ -134,6 +134,7 @@ impl<'a> Commands<'a> {
                 epoch: self.epoch(),
                 message: self.message(),
                 retained_version: self.option(Self::number),
+                logging: self.option(Self::logging),
             }),
             9 => Command::PublishShared(command::PublishShared {
                 client_id: self.client(),
@@ -149,6 +150,7 @@ impl<'a> Commands<'a> {
                 message: self.message(),
                 retained_version: self.option(Self::number),
                 targets: self.targets(),
+                logging: self.option(Self::logging),
             }),
             11 => Command::SetRetained(command::SetRetained {
                 client_id: self.client(),
@@ -170,6 +172,29 @@ impl<'a> Commands<'a> {
         }
     }
 
+    fn will(&mut self) -> Command {
+        Command::PublishWill(command::PublishWill {
+            stamp: Vec::new(),
+            epoch: self.epoch(),
+            retained_version: self.option(Self::number),
+            targets: self.targets(),
+            payload: None,
+            logging: self.option(Self::logging),
+        })
+    }
+
+    fn logging(&mut self) -> command::Logging {
+        command::Logging {
+            shards: 1 + u16::from(self.flag()),
+            limits: RetainedLimits {
+                messages_max: self.number(),
+                bytes_max: u64::MAX,
+            },
+            expiry_max_s: self.flag().then_some(1),
+            skips_queues: self.flag(),
+        }
+    }
+
     fn targets(&mut self) -> command::Targets {
         command::Targets {
             shards: self.list(Self::shard),
@@ -180,13 +205,7 @@ impl<'a> Commands<'a> {
 
     fn rarer_command(&mut self, kind: u8) -> Command {
         match kind {
-            13 => Command::PublishWill(command::PublishWill {
-                stamp: Vec::new(),
-                epoch: self.epoch(),
-                retained_version: self.option(Self::number),
-                targets: self.targets(),
-                payload: None,
-            }),
+            13 => self.will(),
             14 => Command::Place {
                 number: self.number(),
                 to: self.option(Self::target),
@@ -318,6 +337,7 @@ impl<'a> Commands<'a> {
             qos: self.pick([Qos::AtLeastOnce, Qos::ExactlyOnce]),
             identifier: SubscriptionIdentifier::new(u32::from(self.byte() & 3)),
             expires_in_ms: self.option(Self::number),
+            is_owed: false,
         }
     }
 
@@ -340,6 +360,7 @@ impl<'a> Commands<'a> {
             }),
             expires_in_ms: self.option(Self::number),
             share: self.option(Self::filter),
+            logging: self.option(Self::logging),
         }
     }
 

@@ -120,14 +120,13 @@ impl Script {
 /// Removes the requests of a write whose outcome may differ between the two brokers.
 fn remove_intended_differences(requests: &mut Vec<Request>, action: Action) {
     let disconnects = matches!(action, Action::Disconnect);
-    let (mut has_queued, mut is_reading, mut has_retained) = (false, false, false);
+    let mut has_queued = false;
     requests.retain(|request| match request {
         Request::Publish(message) => {
             // Mosquitto has no queue for a group. A message in Holdfast's queue follows the
             // connection and the subscription that exist when a member takes it.
             let is_queued = message.topic == SHARED_TOPIC && message.qos != Qos::AtMostOnce;
             has_queued |= is_queued;
-            has_retained |= is_reading && message.retain;
             !(is_queued && disconnects)
         }
         Request::Subscribe(filter, _) | Request::Unsubscribe(filter)
@@ -136,12 +135,8 @@ fn remove_intended_differences(requests: &mut Vec<Request>, action: Action) {
             false
         }
         Request::Unsubscribe(_) => true,
-        // Holdfast would send the retained messages on the next connection. A value that is sent live
-        // during the read of an earlier SUBSCRIBE would stand for its retained copy.
-        Request::Subscribe(..) => {
-            is_reading = true;
-            !disconnects && !has_retained
-        }
+        // Holdfast would send the retained messages on the next connection.
+        Request::Subscribe(..) => !disconnects,
     });
 }
 

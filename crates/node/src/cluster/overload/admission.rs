@@ -158,7 +158,7 @@ impl Reserve {
 /// Returns whether a QoS 1 or 2 message with these routes would be queued in a shard.
 pub(crate) fn is_stored(routes: &Routes) -> bool {
     let is_shard = |group: &SharedRoute| matches!(group.place, Some(GroupTarget::Shard(_)));
-    !routes.shards.is_empty() || routes.shared.iter().any(is_shard)
+    routes.is_queued || routes.shared.iter().any(is_shard)
 }
 
 impl Broker {

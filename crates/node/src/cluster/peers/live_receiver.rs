@@ -34,7 +34,7 @@ use crate::delivery::turn::Turn;
 const ITEMS_PER_ACK_MAX: u64 = 64;
 /// Maximum number of already buffered items that are processed together.
 const ITEMS_PER_BATCH_MAX: usize = 64;
-/// How long a retained message waits for the local replicas. Beyond it, it may overtake older values
+/// Below cluster version 9: how long a retained message waits for the local replicas. Then it may overtake older values
 /// that travel in the log, so that a lagging replica does not stop the stream.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -262,7 +262,13 @@ impl LiveReceiver {
                 Qos::AtMostOnce => Source::Unacknowledged,
                 Qos::AtLeastOnce | Qos::ExactlyOnce => Source::Peer(&self.receipts, sequence),
             };
-            (self.local.registry).deliver(&client_id, &live_message, source);
+            self.local.registry.deliver_after(
+                publish.after,
+                &self.local.routes,
+                &client_id,
+                &live_message,
+                source,
+            );
         }
         Ok(())
     }

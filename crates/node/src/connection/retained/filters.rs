@@ -5,6 +5,7 @@
 //! visit their reads. It records its tag with the filter, and each read compares that with its own tag.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use codec::{Qos, RetainHandling, SubscriptionIdentifier, TopicFilter, TopicName};
 use raft_store::RetainedRest;
@@ -22,6 +23,9 @@ pub(crate) struct FilterRead {
     pub(in crate::connection) is_repeated: bool,
     /// Whether an earlier connection of the session started this read.
     is_resumed: bool,
+    /// By shard, the newest version that had reached the session before the SUBSCRIBE. Set only if the
+    /// session was tracking live copies for an earlier read then.
+    pub(in crate::connection) delivered_before: Option<Arc<[u64]>>,
 }
 
 impl FilterRead {
@@ -42,6 +46,7 @@ impl FilterRead {
             identifier: subscription.identifier,
             rest: RetainedRest::default(),
             is_repeated: false,
+            delivered_before: None,
             is_resumed: false,
         }
     }

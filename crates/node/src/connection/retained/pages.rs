@@ -188,7 +188,7 @@ impl Connection {
                 if !is_first && page.bytes.saturating_add(part.bytes()) > queue.spare_bytes {
                     return Ok(Some(ReadWait::Backlog));
                 }
-                if part.copies.iter().any(|copy| self.is_behind_fan_out(copy)) {
+                if part.copies.iter().any(|copy| self.is_in_transit(copy)) {
                     return Ok(Some(ReadWait::FanOut));
                 }
                 page.add(part);
@@ -233,11 +233,16 @@ impl Connection {
         let found = shard.retained(&wanted.filter, after.as_ref(), messages_max, bytes_max);
         let found = found.ok_or_else(|| End::closed(CloseCause::NodeDown))?;
         let now = shard.leader_time();
+        let delivered = wanted
+            .delivered_before
+            .as_ref()
+            .and_then(|all| all.get(usize::from(shard_id.0)));
         let copy = |stored: Arc<StoredMessage>| RetainedCopy {
             message: stored.message.clone(),
             version: stored.retained_version.unwrap_or(0),
             qos: effective_qos(stored.message.qos, wanted.granted),
             identifier: wanted.identifier,
+            is_owed: stored.retained_version <= delivered.copied(),
             expires_in_ms: stored
                 .expires_at
                 .map(|at| at.as_millis().saturating_sub(now.as_millis())),
@@ -253,16 +258,6 @@ impl Connection {
             next_shard.map(|next| (next, None))
         };
         Ok((copies, next))
-    }
-
-    /// Returns whether an older value of the copy's topic is still being delivered to many sessions.
-    fn is_behind_fan_out(&self, copy: &RetainedCopy) -> bool {
-        let (topic, version) = (&copy.message.topic, copy.version);
-        let own_shard = self.session_store.shard(&self.broker, &self.client);
-        self.local.registry.fan_out.has_older(topic, version)
-            || own_shard.is_some_and(|shard| {
-                shard.with_machine(|machine| machine.has_older_fan_out(topic, version))
-            })
     }
 
     /// Moves the read behind a part, and returns the copies of the part.

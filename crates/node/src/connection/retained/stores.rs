@@ -1,4 +1,4 @@
-//! Stores the client's retained messages in their shards.
+//! Below cluster version 9: stores the client's retained messages in their shards, and routes them afterward.
 
 use codec::{Message, PacketId};
 use raft_store::{Command, model::command};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use codec::{RetainHandling, TopicFilter};
+use codec::{Qos, RetainHandling, TopicFilter};
 use session::Subscription;
 use session::sender::Input;
 
@@ -11,6 +11,15 @@ use super::pending::Pending;
 use crate::connection::Connection;
 
 impl Connection {
+    /// Records that a subscription is about to be removed, or replaced by one at QoS 0.
+    pub(super) fn record_lowering(&mut self, filter: &TopicFilter) {
+        let before = self
+            .local
+            .registry
+            .subscription(self.client.holder.connection, filter);
+        self.has_lowered_qos |= before.is_some_and(|it| it.options.qos != Qos::AtMostOnce);
+    }
+
     /// Drops the reads with Retain Handling 1 of subscriptions that `existed` [MQTT-3.3.1-10], and tells
     /// the sender which are new. Returns the subscriptions.
     pub(super) fn on_subscribed(

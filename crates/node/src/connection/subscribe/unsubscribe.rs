@@ -56,6 +56,7 @@ impl Connection {
         let tag = self.tag();
         let mut follows_read = self.retained.is_delivering();
         for filter in &filters {
+            self.record_lowering(filter);
             follows_read |= self.retained.record_unsubscribe(tag, filter);
         }
         let pending = Pending::Unsubscribe {

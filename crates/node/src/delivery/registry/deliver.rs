@@ -4,16 +4,18 @@
 use std::sync::Arc;
 
 use codec::{ClientId, Qos};
-use raft_store::{ConnectionId, ShardId};
+use raft_store::{CloseReason, ConnectionId, ShardId};
 use router::Match;
-use session::{Body, Delivery, StoredMessage, effective_qos};
+use session::{Body, Delivery, effective_qos};
 
-use super::{LiveConnection, LiveMessage, LiveTable, Registry};
+use super::{LiveConnection, LiveMessage, LiveTable, Registry, Service};
 use crate::base::thresholds::Threshold;
 use crate::delivery::budget::LARGE_BYTES;
 use crate::delivery::delayed_acks::{Hold, Receipts};
 use crate::delivery::fan_out::{Broadcast, PASS_BYTES_MAX, Progress, Recipients};
-use crate::delivery::mailbox::{KEEPS_UP_MESSAGES, LiveOutcome, Mailbox, with_deferred_wakeups};
+use crate::delivery::mailbox::{
+    KEEPS_UP_MESSAGES, LiveOutcome, Mail, Mailbox, with_deferred_wakeups,
+};
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -26,9 +28,11 @@ pub(crate) enum Source<'a> {
     Here(&'a Arc<Mailbox>, u64),
     /// The item with this sequence number in a peer's stream waits for its receipt.
     Peer(&'a Arc<Receipts>, u64),
-    /// The outbox item of this log entry, which is already acknowledged.
-    Outbox(ShardId, u64),
-    /// A QoS 0 message, which has no acknowledgement.
+    /// A log entry has the message, and the request with this tag has yet to get the shard's response.
+    LoggedHere(&'a Arc<Mailbox>, u64),
+    /// This log entry has the message, and no acknowledgement waits for this node.
+    Log(ShardId, u64),
+    /// No acknowledgement waits for the message, as at QoS 0.
     Unacknowledged,
 }
 
@@ -66,7 +70,47 @@ impl LiveConnection {
     /// Returns the QoS of a delivery, or `None` if the session's shard delivers it instead.
     fn live_qos(&self, published: Qos, granted: Qos) -> Option<Qos> {
         let qos = effective_qos(published, granted);
-        (!self.hosted || qos == Qos::AtMostOnce).then_some(qos)
+        let is_live = match self.service {
+            Service::Transient => true,
+            Service::Hosted => published == Qos::AtMostOnce,
+            Service::HostedBeforeVersion9 => qos == Qos::AtMostOnce,
+        };
+        is_live.then_some(qos)
+    }
+
+    /// Queues a message in the mailbox, or drops the message if the mailbox is full.
+    fn push(
+        &self,
+        matched: &Match<ConnectionId>,
+        qos: Qos,
+        live_message: &LiveMessage<'_>,
+        progress: &mut Progress,
+    ) {
+        let mailbox = &self.mailbox;
+        let new_body = |extra_bytes| {
+            let stored = live_message.stored(0, extra_bytes, &mailbox.pressure().budget);
+            Body::Here(Arc::new(stored))
+        };
+        let identifier_bytes = size_of_val(matched.identifiers.as_slice());
+        let body = if identifier_bytes < LARGE_BYTES {
+            progress.body.get_or_insert_with(|| new_body(0)).clone()
+        } else {
+            // The budget counts large content through its body, so this recipient needs its own.
+            new_body(identifier_bytes)
+        };
+        let delivery = Delivery {
+            body,
+            qos,
+            retain: matched.retain_as_published && live_message.message.retain,
+            identifiers: matched.identifiers.clone(),
+            share: None,
+        };
+        match mailbox.push_live(delivery, matched.qos, live_message.since) {
+            LiveOutcome::Full(reason) => self.record_loss(live_message, reason),
+            // QoS 0 messages may be dropped, so a slow subscriber never delays their publisher.
+            LiveOutcome::Lagging if qos != Qos::AtMostOnce => progress.record_lagging(mailbox),
+            LiveOutcome::Lagging | LiveOutcome::Taken => {}
+        }
     }
 
     fn record_loss(&self, live_message: &LiveMessage<'_>, reason: LossCause) {
@@ -115,31 +159,7 @@ impl LiveTable {
         let Some(qos) = connection.live_qos(message.qos, matched.qos) else {
             return false;
         };
-        let mailbox = &connection.mailbox;
-        let new_body = |extra_bytes| {
-            let stored = live_message.stored(0, extra_bytes, &mailbox.pressure().budget);
-            Body::Here(Arc::new(stored))
-        };
-        let identifier_bytes = size_of_val(matched.identifiers.as_slice());
-        let body = if identifier_bytes < LARGE_BYTES {
-            progress.body.get_or_insert_with(|| new_body(0)).clone()
-        } else {
-            // The budget counts large content through its body, so this recipient needs its own.
-            new_body(identifier_bytes)
-        };
-        let delivery = Delivery {
-            body,
-            qos,
-            retain: matched.retain_as_published && message.retain,
-            identifiers: matched.identifiers.clone(),
-            share: None,
-        };
-        match mailbox.push_live(delivery, matched.qos, live_message.since) {
-            LiveOutcome::Full(reason) => connection.record_loss(live_message, reason),
-            // QoS 0 messages may be dropped, so a slow subscriber never delays their publisher.
-            LiveOutcome::Lagging if qos != Qos::AtMostOnce => progress.record_lagging(mailbox),
-            LiveOutcome::Lagging | LiveOutcome::Taken => {}
-        }
+        connection.push(matched, qos, live_message, progress);
         true
     }
 }
@@ -180,6 +200,43 @@ impl Registry {
         delivered
     }
 
+    /// Delivers a message at QoS 0 to a connection that its shard has matched. `body` is the copy that all
+    /// recipients share, from the first one on.
+    pub(crate) fn deliver_matched(
+        &self,
+        matched: &Match<ConnectionId>,
+        live_message: &LiveMessage<'_>,
+        body: &mut Option<Body>,
+    ) {
+        if let Some(connection) = self.live.read().connections.get(&matched.subscriber) {
+            let mut progress = Progress {
+                body: body.take(),
+                lagging: None,
+            };
+            connection.push(matched, Qos::AtMostOnce, live_message, &mut progress);
+            *body = progress.body;
+        }
+    }
+
+    /// Drops a message, and closes the recipients that are owed it at QoS 1 or 2.
+    pub(super) fn drop_for_lack_of_memory(
+        &self,
+        publisher: &ClientId,
+        live_message: &LiveMessage<'_>,
+    ) {
+        let live = self.live.read();
+        for matched in live.matches(publisher, live_message) {
+            if let Some(connection) = live.connections.get(&matched.subscriber)
+                && let Some(qos) = connection.live_qos(live_message.message.qos, matched.qos)
+            {
+                connection.record_loss(live_message, LossCause::BuffersFull);
+                if qos != Qos::AtMostOnce && !connection.mailbox.is_closing() {
+                    connection.mailbox.push(Mail::Close(CloseReason::Behind));
+                }
+            }
+        }
+    }
+
     /// Delivers from the fan-out queue, one turn at a time. Never returns.
     pub(crate) async fn fan_out_in_turns(&self) {
         loop {
@@ -204,16 +261,14 @@ impl Registry {
         let bytes = live_message.message.memory_bytes();
         self.fan_out.push(Broadcast {
             publisher: publisher.clone(),
-            stored: StoredMessage {
-                id: 0,
-                message: live_message.message.detached(),
-                expires_at: live_message.expires_at,
-                retained_version: live_message.retained_version,
-            },
+            stored: live_message.detached(),
             since: live_message.since,
             entry: match source {
-                Source::Outbox(shard, index) => Some((shard, index)),
-                Source::Here(..) | Source::Peer(..) | Source::Unacknowledged => None,
+                Source::Log(shard, index) => Some((shard, index)),
+                Source::Here(..)
+                | Source::LoggedHere(..)
+                | Source::Peer(..)
+                | Source::Unacknowledged => None,
             },
             hold: self.hold(publisher, source, recipients.len(), bytes),
             recipients,
@@ -240,10 +295,8 @@ impl Registry {
         }
         let finished = self.fan_out.turn(pass_max, |recipient, broadcast| {
             let message = LiveMessage {
-                message: &broadcast.stored.message,
-                expires_at: broadcast.stored.expires_at,
-                retained_version: broadcast.stored.retained_version,
                 since: broadcast.since,
+                ..LiveMessage::of(&broadcast.stored)
             };
             live.deliver(recipient, &message, &mut broadcast.progress);
         });
@@ -265,8 +318,12 @@ impl Registry {
     ) -> Hold {
         match source {
             Source::Here(mailbox, tag) => Hold::Here(LiveWaiter::new(Arc::clone(mailbox), tag)),
+            Source::LoggedHere(mailbox, tag) => {
+                mailbox.push(Mail::Delayed { tag });
+                Hold::Here(LiveWaiter::new(Arc::clone(mailbox), tag))
+            }
             Source::Peer(receipts, sequence) => receipts.hold(sequence),
-            Source::Outbox(..) | Source::Unacknowledged => {
+            Source::Log(..) | Source::Unacknowledged => {
                 Hold::Debt(self.debts.charge(publisher, recipients, bytes))
             }
         }

@@ -31,7 +31,7 @@ impl Registry {
             Some(LocalMember {
                 connection: *id,
                 client_id: member.client_id.clone(),
-                is_hosted: member.hosted,
+                is_hosted: member.service != super::Service::Transient,
                 groups: live.shared.groups_of(id).cloned().collect(),
                 mailbox: Arc::clone(&member.mailbox),
             })

@@ -138,6 +138,7 @@ fn an_item_travels_with_what_is_left_of_its_lifetime() {
             nodes: vec![],
             shared: vec![],
         },
+        logging: None,
     }));
     tested.wait_s(4);
     let (_, item) = tested.waiting(OutboxTarget::Shard(OTHER)).remove(0);

@@ -96,6 +96,7 @@ impl Story {
                     nodes: vec![(NodeId(1), Incarnation(1))],
                     shared: vec![],
                 },
+                logging: None,
             }));
     }
 }

@@ -54,7 +54,7 @@ impl Derived {
                 | Effect::Send { .. }
                 | Effect::SendPubrel { .. }
                 | Effect::Resync { .. }
-| Effect::QueueEmptied { .. } | Effect::Lend { .. } | Effect::LendingStarted
+| Effect::QueueEmptied { .. } | Effect::Lend { .. } | Effect::LendingStarted | Effect::SendAtMostOnce { .. } | Effect::Live { .. } | Effect::LiveSkipped | Effect::WillPublished { .. } | Effect::ValueRejected { .. } | Effect::Fenced { .. }
                 | Effect::Close { .. }
                 | Effect::LiveOutbox { .. }
                 | Effect::FencesOver { .. }

@@ -24,6 +24,7 @@ fn publish_of(publisher: &str, topic: &str, payload: &str, version: Option<u64>)
         epoch: Epoch(1),
         message: message(topic, payload, Qos::AtLeastOnce),
         retained_version: version,
+        logging: None,
     })
 }
 
@@ -196,6 +197,7 @@ fn a_repeated_qos2_broadcast_is_delivered_once() {
             shards: vec![SHARD],
             ..Default::default()
         },
+        logging: None,
     });
     assert_eq!(tested.answer(&receive), Response::Deferred { number: 1 });
     assert_eq!(tested.answer(&receive), Response::Received { first: false });

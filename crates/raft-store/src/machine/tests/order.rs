@@ -15,6 +15,7 @@ fn publish_to_other_shard(shard: &mut Tested, client_id: &str, epoch: Epoch) {
             nodes: Vec::new(),
             shared: Vec::new(),
         },
+        logging: None,
     }));
     assert_eq!(received, Response::Received { first: true });
     shard.apply(&Command::Release {

@@ -280,6 +280,7 @@ impl Run {
             epoch: Epoch(1),
             message,
             retained_version: is_retained.then_some(number as u64),
+            logging: None,
         }));
     }
 

@@ -21,6 +21,7 @@ impl Tested {
                 nodes: vec![],
                 shared: vec![],
             },
+            logging: None,
         }))
     }
 

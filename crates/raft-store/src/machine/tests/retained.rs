@@ -148,6 +148,7 @@ fn copy(topic: &str, payload: &str, version: u64) -> RetainedCopy {
         qos: Qos::AtLeastOnce,
         identifier: None,
         expires_in_ms: None,
+        is_owed: false,
     }
 }
 

@@ -52,6 +52,7 @@ fn receive(tested: &mut Tested, epoch: Epoch, packet_id: u16, place: OutboxTarge
             nodes: vec![],
             shared: vec![(filter(SHARE), place)],
         },
+        logging: None,
     }));
     assert_eq!(answer, Response::Received { first: true });
 }
@@ -269,6 +270,7 @@ fn item(qos: Qos) -> OutboxItem {
         }),
         expires_in_ms: None,
         share: Some(filter(SHARE)),
+        logging: None,
     }
 }
 
@@ -368,6 +370,7 @@ fn a_qos_0_will_waits_for_no_place() {
             ],
         },
         payload: None,
+        logging: None,
     }));
     let lost = |effect: &&Effect| matches!(effect, Effect::Dropped { .. });
     assert_eq!(effects.iter().filter(lost).count(), 3);

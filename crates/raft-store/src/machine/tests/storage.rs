@@ -113,6 +113,7 @@ fn an_outbox_item_that_leaves_before_a_save_is_never_written() {
                 nodes: vec![(NodeId(2), Incarnation(1))],
                 shared: vec![],
             },
+            logging: None,
         }));
     };
     let taken = |target, upto| Command::Taken {

@@ -27,6 +27,7 @@ fn take(tested: &mut Tested, epoch: Epoch) -> Response {
             shared: vec![],
         },
         payload: None,
+        logging: None,
     }))
 }
 
@@ -205,6 +206,7 @@ fn a_will_does_not_expire_while_it_waits() {
             shared: vec![],
         },
         payload: None,
+        logging: None,
     }));
     let items = tested.waiting(OutboxTarget::Shard(OTHER));
     let expires_at = tested.now().plus(std::time::Duration::from_secs(10));
@@ -258,6 +260,7 @@ fn a_published_will_is_remembered_over_a_restart_while_it_waits_in_the_outbox() 
             shared: vec![],
         },
         payload: None,
+        logging: None,
     }));
     assert_eq!(tested.machine.outbox_ends(), [(OTHER, 1)]);
     tested.machine = tested.reload();

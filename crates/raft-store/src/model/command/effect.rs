@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use codec::{ClientId, PacketId, ReasonCode, TopicFilter, TopicName, Utf8};
 use session::group::Loan;
-use session::{Body, Delivery, DropCause, Resend, Subscription};
+use session::{Body, Delivery, DropCause, Resend, StoredMessage, Subscription};
 
 use super::{RetainedRest, WaitingItem};
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};
@@ -40,6 +40,41 @@ pub enum Effect {
         packet_id: PacketId,
         /// The delivery. Its body is only a reference if this replica does not have it in memory.
         delivery: Delivery,
+    },
+    /// Write a PUBLISH at QoS 0, for a message that was published at QoS 1 or 2.
+    SendAtMostOnce {
+        /// The connection that must send the PUBLISH.
+        holder: Holder,
+        /// The delivery, which always has its content.
+        delivery: Delivery,
+    },
+    /// A logged message, which every node matches against its own connections.
+    Live {
+        /// The client that published the message.
+        publisher: ClientId,
+        /// The message as it was published. With RETAIN and no version, it exceeded the retained limits.
+        message: Arc<StoredMessage>,
+    },
+    /// This replica has skipped entries that may have had logged messages.
+    LiveSkipped,
+    /// A will was published, which the later messages of its client must follow.
+    WillPublished {
+        /// The client that set the will.
+        client_id: ClientId,
+    },
+    /// A full queue has rejected a retained message, possibly one that another shard has accepted.
+    ValueRejected {
+        /// The client that published the message.
+        publisher: ClientId,
+        /// The topic of the message.
+        topic: TopicName,
+    },
+    /// Live messages of a client's older connections must be rejected from this entry on.
+    Fenced {
+        /// The client that has connected again.
+        client_id: ClientId,
+        /// Epoch of the connection that set the fence.
+        epoch: Epoch,
     },
     /// A job for a connection that borrows. May be repeated.
     Lend {
@@ -170,6 +205,8 @@ pub enum CloseReason {
     NodeDown,
     /// An administrator disconnected it (0x98). Never produced by a shard.
     Kicked,
+    /// Its node has fallen so far behind the log that it has missed messages. Never produced by a shard.
+    Behind,
 }
 
 /// A shard or node that a message must be routed to.
@@ -182,7 +219,8 @@ pub enum RouteTarget {
     /// A node with connected persistent sessions that receive the message on the live plane if it
     /// is published at QoS 0.
     NodeAtMostOnce(NodeId),
-    /// For shared subscriptions only: a shard with connected members granted QoS 1 or 2.
+    /// A shard with connected sessions granted QoS 0, for which it stores nothing. For a shared
+    /// subscription, a shard with connected members granted QoS 1 or 2.
     ConnectedShard(ShardId),
     /// For shared subscriptions only: the shard with the queue of a declared group.
     GroupQueue(ShardId),

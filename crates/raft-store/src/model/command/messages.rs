@@ -5,7 +5,23 @@ use codec::{ClientId, Message, PacketId, TopicFilter};
 use super::{OutboxItem, OutboxTarget, RetainedLimits};
 use crate::model::ids::{Epoch, Incarnation, NodeId, ShardId};
 
-/// A QoS 1 or 2 message for every session of this shard that it matches.
+/// The start of the names of the user properties that are added for sinks. A stored value has none.
+pub const STAMP_PREFIX: &str = "\u{ffff}hf";
+
+/// How the shard of a message's topic stores and delivers that message in one entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Logging {
+    /// The number of shards in the cluster.
+    pub shards: u16,
+    /// Limits on the retained messages of one shard.
+    pub limits: RetainedLimits,
+    /// The longest time for which the value is stored.
+    pub expiry_max_s: Option<u32>,
+    /// Whether the message skips the sessions of all shards, because the disk is full.
+    pub skips_queues: bool,
+}
+
+/// A QoS 1 or 2 message for every session of this shard that it matches, or a logged message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publish {
     /// Client that published the message.
@@ -16,6 +32,8 @@ pub struct Publish {
     pub message: Message,
     /// The retained version, if the message is retained.
     pub retained_version: Option<u64>,
+    /// Set if the message travels in the log of its topic's shard. Requires cluster version 9.
+    pub logging: Option<Logging>,
 }
 
 /// A QoS 1 or 2 message for one member, in this shard, of a shared subscription.
@@ -50,6 +68,8 @@ pub struct ReceiveExactlyOnce {
     pub retained_version: Option<u64>,
     /// The destinations of the message.
     pub targets: Targets,
+    /// Set if the message travels in the log of its topic's shard. Requires cluster version 9.
+    pub logging: Option<Logging>,
 }
 
 /// Stores, replaces or (empty payload) clears the retained message of a topic of this shard.
@@ -78,6 +98,8 @@ pub struct PublishWill {
     pub payload: Option<bytes::Bytes>,
     /// Appended to the user properties, for sinks. Requires cluster version 8.
     pub stamp: Vec<(codec::Utf8, codec::Utf8)>,
+    /// Set if the message travels in the log of its topic's shard. Requires cluster version 9.
+    pub logging: Option<Logging>,
 }
 
 /// Items from another shard's outbox, numbered without gaps from `first`.

@@ -190,6 +190,8 @@ pub struct RetainedCopy {
     pub identifier: Option<SubscriptionIdentifier>,
     /// Remaining lifetime in milliseconds.
     pub expires_in_ms: Option<u64>,
+    /// Whether the value predates the SUBSCRIBE, so that no live copy of this version replaces it.
+    pub is_owed: bool,
 }
 
 /// The position of an unfinished read of retained messages for a subscription.

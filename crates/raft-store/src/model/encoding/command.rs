@@ -35,8 +35,8 @@ use super::paging::{
 use super::proto::command::Kind;
 use super::queues;
 use super::retained::{
-    deliver_retained_from_proto, filter_rest_to_proto, retained_copy_to_proto,
-    set_retained_from_proto,
+    deliver_retained_from_proto, filter_rest_to_proto, logging_from_proto, logging_to_proto,
+    retained_copy_to_proto, set_retained_from_proto,
 };
 use super::session_parts::{release_from_proto, subscription_from_proto, subscription_to_proto};
 use super::settings::{set_settings_from_proto, set_settings_to_proto};
@@ -104,11 +104,13 @@ fn command_to_proto(command: &Command) -> Kind {
             epoch,
             message,
             retained_version,
+            logging,
         }) => Kind::Publish(proto::Publish {
             client_id: client_id_to_proto(client_id),
             epoch: epoch.0,
             message: Some(message_to_proto(message)),
             retained_version: *retained_version,
+            logging: logging.map(logging_to_proto),
         }),
         Command::PublishShared(command::PublishShared {
             client_id,
@@ -135,6 +137,7 @@ fn command_to_proto(command: &Command) -> Kind {
                     nodes,
                     shared,
                 },
+            logging,
         }) => Kind::ReceiveExactlyOnce(proto::ReceiveExactlyOnce {
             client_id: client_id_to_proto(client_id),
             epoch: epoch.0,
@@ -144,6 +147,7 @@ fn command_to_proto(command: &Command) -> Kind {
             nodes: nodes_to_proto(nodes),
             retained_version: *retained_version,
             shared: shared_to_proto(shared),
+            logging: logging.map(logging_to_proto),
         }),
         Command::SetRetained(command::SetRetained {
             client_id,
@@ -217,6 +221,7 @@ fn command_to_proto(command: &Command) -> Kind {
                     nodes,
                     shared,
                 },
+            logging,
         }) => Kind::PublishWill(proto::PublishWill {
             payload: payload.clone(),
             stamp: user_properties_to_proto(stamp),
@@ -225,6 +230,7 @@ fn command_to_proto(command: &Command) -> Kind {
             shards: shards_to_proto(shards),
             nodes: nodes_to_proto(nodes),
             shared: shared_to_proto(shared),
+            logging: logging.map(logging_to_proto),
         }),
         Command::Place { number, to } => Kind::Place(proto::Place {
             number: *number,
@@ -362,6 +368,7 @@ fn publish_from_proto(publish: proto::Publish) -> Result<Command, EncodingError>
         epoch: Epoch(publish.epoch),
         message: message_from_proto(present("Publish.message", publish.message)?)?,
         retained_version: publish.retained_version,
+        logging: logging_from_proto(publish.logging)?,
     }))
 }
 
@@ -442,6 +449,7 @@ fn receive_exactly_once_from_proto(
             nodes: nodes_from_proto(receive.nodes)?,
             shared: shared_from_proto(receive.shared)?,
         },
+        logging: logging_from_proto(receive.logging)?,
     }))
 }
 
@@ -456,6 +464,7 @@ fn publish_will_from_proto(publish: proto::PublishWill) -> Result<Command, Encod
             nodes: nodes_from_proto(publish.nodes)?,
             shared: shared_from_proto(publish.shared)?,
         },
+        logging: logging_from_proto(publish.logging)?,
     }))
 }
 

@@ -11,6 +11,7 @@ use super::field::{
 };
 use super::message::{filter_from_proto, message_from_proto, message_to_proto};
 use super::proto::outbox_target::Kind;
+use super::retained::{logging_from_proto, logging_to_proto};
 use super::{EncodingError, proto};
 use crate::model::command::{self, Command, OutboxItem, OutboxTarget};
 use crate::model::ids::{Incarnation, NodeId, ShardId};
@@ -36,6 +37,7 @@ pub(super) fn outbox_item_to_proto(item: &OutboxItem) -> proto::OutboxItem {
         expires_in_ms: item.expires_in_ms,
         share: item.share.as_ref().map(TopicFilter::to_bytes),
         retained_version: item.body.retained_version,
+        logging: item.logging.map(logging_to_proto),
     }
 }
 
@@ -53,6 +55,7 @@ fn outbox_item_from_proto(item: proto::OutboxItem) -> Result<OutboxItem, Encodin
             .share
             .map(|filter| filter_from_proto("OutboxItem.share", filter))
             .transpose()?,
+        logging: logging_from_proto(item.logging)?,
     })
 }
 

@@ -22,7 +22,9 @@ use super::paging::{
     queue_to_proto,
 };
 use super::responses::{answers_to_proto, responses_from_proto, responses_to_proto};
-use super::retained::{retained_rest_from_proto, retained_rest_to_proto};
+use super::retained::{
+    logging_from_proto, logging_to_proto, retained_rest_from_proto, retained_rest_to_proto,
+};
 use super::segment::{decode_segment, encode_segment};
 use super::session_parts::{
     delivery_record_from_proto, delivery_record_to_proto, meta_from_proto, meta_to_proto,
@@ -47,12 +49,14 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             next_body,
             next_version,
             next_rotation,
+            first_served_epoch,
         } => proto::CountersRecord {
             time_ms: time.as_millis(),
             next_epoch: *next_epoch,
             next_body: *next_body,
             next_version: *next_version,
             next_rotation: *next_rotation,
+            first_served_epoch: first_served_epoch.map(|it| it.0),
         }
         .encode_to_vec(),
         StateRecord::ClusterVersion(version) => {
@@ -146,10 +150,12 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             publisher,
             body,
             share,
+            logging,
         } => proto::OutboxItemRecord {
             publisher: client_id_to_proto(publisher),
             body: *body,
             share: share.as_ref().map(TopicFilter::to_bytes),
+            logging: logging.map(logging_to_proto),
         }
         .encode_to_vec(),
         StateRecord::RetainedRead { open, wanted_from } => proto::RetainedReadRecord {
@@ -246,6 +252,7 @@ pub fn decode_record(key: &StateKey, bytes: Bytes) -> Result<StateRecord, Encodi
                     .share
                     .map(|filter| filter_from_proto("OutboxItemRecord.share", filter))
                     .transpose()?,
+                logging: logging_from_proto(item.logging)?,
             })
         }
         StateKey::RetainedRead(_) => {
@@ -279,6 +286,7 @@ fn counters_from_proto(counters: proto::CountersRecord) -> StateRecord {
         next_body: counters.next_body,
         next_version: counters.next_version,
         next_rotation: counters.next_rotation,
+        first_served_epoch: counters.first_served_epoch.map(Epoch),
     }
 }
 

@@ -2,13 +2,13 @@
 
 use codec::{TopicFilter, TopicName};
 
-use super::field::{client_id_from_proto, present, shard_from_proto};
+use super::field::{client_id_from_proto, narrow, present, shard_from_proto};
 use super::message::{
     filter_from_proto, message_from_proto, message_to_proto, qos_from_proto, topic_from_proto,
 };
 use super::session_parts::identifier_from_proto;
 use super::{EncodingError, proto};
-use crate::model::command::{self, Command, RetainedCopy, RetainedLimits, RetainedRest};
+use crate::model::command::{self, Command, Logging, RetainedCopy, RetainedLimits, RetainedRest};
 use crate::model::ids::Epoch;
 
 pub(super) fn set_retained_from_proto(set: proto::SetRetained) -> Result<Command, EncodingError> {
@@ -84,6 +84,7 @@ pub(super) fn retained_copy_to_proto(copy: &RetainedCopy) -> proto::RetainedCopy
     proto::RetainedCopy {
         message: Some(message_to_proto(&copy.message)),
         version: copy.version,
+        is_owed: copy.is_owed,
         qos: copy.qos.as_u8().into(),
         identifier: copy.identifier.map(|identifier| identifier.get()),
         expires_in_ms: copy.expires_in_ms,
@@ -94,6 +95,7 @@ fn retained_copy_from_proto(copy: proto::RetainedCopy) -> Result<RetainedCopy, E
     Ok(RetainedCopy {
         message: message_from_proto(present("RetainedCopy.message", copy.message)?)?,
         version: copy.version,
+        is_owed: copy.is_owed,
         qos: qos_from_proto("RetainedCopy.qos", copy.qos)?,
         identifier: copy
             .identifier
@@ -101,4 +103,31 @@ fn retained_copy_from_proto(copy: proto::RetainedCopy) -> Result<RetainedCopy, E
             .transpose()?,
         expires_in_ms: copy.expires_in_ms,
     })
+}
+
+pub(super) fn logging_to_proto(logging: Logging) -> proto::Logging {
+    proto::Logging {
+        shards: logging.shards.into(),
+        messages_max: logging.limits.messages_max,
+        bytes_max: logging.limits.bytes_max,
+        expiry_max_s: logging.expiry_max_s,
+        skips_queues: logging.skips_queues,
+    }
+}
+
+pub(super) fn logging_from_proto(
+    logging: Option<proto::Logging>,
+) -> Result<Option<Logging>, EncodingError> {
+    let Some(logging) = logging else {
+        return Ok(None);
+    };
+    Ok(Some(Logging {
+        shards: narrow("Logging.shards", logging.shards)?,
+        limits: RetainedLimits {
+            messages_max: logging.messages_max,
+            bytes_max: logging.bytes_max,
+        },
+        expiry_max_s: logging.expiry_max_s,
+        skips_queues: logging.skips_queues,
+    }))
 }

@@ -159,6 +159,7 @@ fn publish() -> Command {
             properties: MessageProperties::default(),
         },
         retained_version: None,
+        logging: None,
     })
 }
 
@@ -371,6 +372,7 @@ fn what_has_grown_since_the_first_release_reads_and_writes_its_bytes_as_before()
         next_body: 3,
         next_version: 4,
         next_rotation: 5,
+        first_served_epoch: None,
     };
     let bytes = Bytes::from_static(b"\x08\xac\x02\x10\x02\x18\x03\x20\x04\x28\x05");
     assert_eq!(encode_record(&counters), bytes);

@@ -99,6 +99,7 @@ impl NaiveShard {
                 body,
                 expires_in_ms,
                 share,
+                ..
             } = item;
             let body = self.body(body.message.clone(), expires_in_ms, body.retained_version);
             let is_refused = match &share {
@@ -230,6 +231,7 @@ impl NaiveShard {
             publisher: publisher.clone(),
             body: Body::Here(std::sync::Arc::clone(body)),
             share: share.cloned(),
+            logging: None,
         }
     }
 }

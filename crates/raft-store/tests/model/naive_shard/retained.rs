@@ -187,6 +187,7 @@ impl NaiveShard {
                 qos,
                 identifier,
                 expires_in_ms,
+                ..
             } = copy;
             let read = &self.clients[client_id].read;
             let noted = read

@@ -184,12 +184,14 @@ fn lane_records(target: OutboxTarget, Target { given, items }: &Target) -> Subst
             publisher,
             body,
             share,
+            ..
         } = item.clone();
         let body = StoredMessage::clone(&stored(&body));
         let record = StateRecord::OutboxItem {
             publisher,
             body: 0,
             share,
+            logging: None,
         };
         let key = StateKey::OutboxItem(target, *number);
         records.insert(key, (record, Some(body)));

@@ -232,6 +232,7 @@ impl World {
                     shared,
                 },
                 payload: None,
+                logging: None,
             });
             let answer = self.apply_one(shard, command)?;
             if answer == (Response::Claimed { claimed: true }) {

@@ -50,6 +50,7 @@ impl World {
                 epoch: connection.epoch,
                 message: message.clone(),
                 retained_version,
+                logging: None,
             });
             self.submit_fenced(connection, shard, command);
         }
@@ -130,6 +131,7 @@ impl World {
                     nodes,
                     shared,
                 },
+                logging: None,
             })
         });
     }

@@ -107,6 +107,7 @@ impl World {
                 expires_in_ms: retained
                     .expires_at
                     .map(|at| at.as_millis().saturating_sub(now.as_millis())),
+                is_owed: false,
             });
             let copies: Vec<_> = copies.collect();
             self.connection(&connection).read.extend(copies);

@@ -370,6 +370,7 @@ impl World {
                 epoch,
                 message,
                 retained_version: None,
+                logging: None,
             }),
         );
     }

@@ -265,6 +265,7 @@ fn outbox_item() -> impl Strategy<Value = OutboxItem> {
             }),
             expires_in_ms,
             share,
+            logging: None,
         },
     )
 }
@@ -285,6 +286,7 @@ fn retained_copy() -> impl Strategy<Value = RetainedCopy> {
             qos,
             identifier,
             expires_in_ms,
+            is_owed: false,
         },
     )
 }
@@ -406,6 +408,7 @@ fn flow_command() -> BoxedStrategy<Command> {
                 epoch,
                 message,
                 retained_version,
+                logging: None,
             })
         ),
         (
@@ -427,6 +430,7 @@ fn flow_command() -> BoxedStrategy<Command> {
                             nodes,
                             shared,
                         },
+                        logging: None,
                     })
                 }
             ),
@@ -614,6 +618,7 @@ fn placing_command() -> BoxedStrategy<Command> {
                         shared
                     },
                     payload: retained_version.map(|_| "event".into()),
+                    logging: None,
                 }
             )
         ),
@@ -862,6 +867,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
                     publisher,
                     body,
                     share,
+                    logging: None,
                 }
             )
         ),
@@ -877,6 +883,7 @@ fn counters() -> impl Strategy<Value = StateRecord> {
             next_body,
             next_version,
             next_rotation,
+            first_served_epoch: None,
         },
     )
 }

@@ -305,26 +305,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         });
     prop_oneof![
         shard_status.prop_map(|it| (LendingKey::Status, LendingRecord::Status(it))),
-        (
-            group(),
-            group_row,
-            option::of(topic()),
-            option::of(member_id())
-        )
-            .prop_map(|(group, row, topic, member)| (
-                LendingKey::Group(group),
-                LendingRecord::Group(
-                    row,
-                    topic,
-                    Declines {
-                        kept_backlog: row.due.map(|end| KeptBacklog {
-                            end,
-                            until: Timestamp::from_millis(row.turns)
-                        }),
-                        withdrawn_by: member.into_iter().collect()
-                    }
-                )
-            )),
+        group_record(group_row),
         (member_id(), member(), option::of(holder()), history()).prop_map(
             |(id, it, holder, history)| (
                 LendingKey::Member(id),
@@ -348,4 +329,31 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
     ]
     .prop_map(|(key, record)| (StateKey::Lending(key), StateRecord::Lending(record)))
     .boxed()
+}
+
+fn declines(row: GroupRow, member: Option<MemberId>) -> Declines {
+    Declines {
+        kept_backlog: row.due.map(|end| KeptBacklog {
+            end,
+            until: Timestamp::from_millis(row.turns),
+        }),
+        withdrawn_by: member.into_iter().collect(),
+    }
+}
+
+fn group_record(
+    group_row: impl Strategy<Value = GroupRow>,
+) -> impl Strategy<Value = (LendingKey, LendingRecord)> {
+    (
+        group(),
+        group_row,
+        option::of(topic()),
+        option::of(member_id()),
+    )
+        .prop_map(|(group, row, topic, member)| {
+            (
+                LendingKey::Group(group),
+                LendingRecord::Group(row, topic, declines(row, member)),
+            )
+        })
 }

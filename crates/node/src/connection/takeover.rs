@@ -1,0 +1,106 @@
+//! Makes a new connection follow everything that the client's earlier connections have sent (G4, G6).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_store::{Command, Feature, Machine, Response, ShardId};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use crate::cluster::broker::Broker;
+use crate::cluster::forwarding::forwarded;
+use crate::connection::client::Client;
+use crate::delivery::former_wills::FormerWillsDelivered;
+use crate::delivery::incarnation::LocalIncarnation;
+use crate::delivery::waiter::CommandWaiter;
+
+/// The pauses between the checks for the end of a former connection. A healthy node reports the end within
+/// a commit, and an unreachable one delays CONNACK by the sum.
+const CLOSING_PAUSES_MS: [u64; 9] = [1, 1, 2, 4, 8, 16, 32, 64, 128];
+
+/// Waits briefly for the client's former connections to be recorded as closed, and otherwise fences them.
+/// A client that has disconnected just before therefore loses neither its last messages nor its reason.
+pub(super) async fn complete(broker: &Broker, local: &LocalIncarnation, client: &Client) {
+    let Some(shard) = broker.shards.shard(client.shard) else {
+        return;
+    };
+    if !shard.with_machine(|machine| machine.has(Feature::CompletedTakeovers)) {
+        return client.fence_former_connections(local);
+    }
+    for pause_ms in CLOSING_PAUSES_MS {
+        if !shard.with_machine(|machine| machine.has_former_connection(&client.client_id)) {
+            // The former connection's last message may be in an entry that is still being dispatched.
+            let (index, at) = (
+                shard.with_machine(Machine::index),
+                usize::from(client.shard.0),
+            );
+            return local
+                .routes
+                .until(|| local.routes.applied().nth(at) >= Some(index))
+                .await;
+        }
+        sleep(Duration::from_millis(pause_ms)).await;
+    }
+    client.fence_former_connections(local);
+    let fence = Command::Fence {
+        client_id: client.client_id.clone(),
+        epoch: client.epoch,
+    };
+    // The shard refuses the fence only if a newer connection has set one.
+    drop(propose(local, client.shard, &fence).await);
+}
+
+/// Extends the wait for the client's earlier wills to its logged messages. With several shards, the entry
+/// of the CONNECT does not show that this node has dispatched them, or that they have left the outboxes.
+pub(super) fn follow_logged_messages(
+    broker: &Arc<Broker>,
+    local: &LocalIncarnation,
+    client: &Client,
+    wills: Option<FormerWillsDelivered>,
+) -> Option<FormerWillsDelivered> {
+    let has_values = || {
+        broker
+            .shards
+            .iter()
+            .any(|shard| shard.with_machine(Machine::newest_retained_version) > 0)
+    };
+    if broker.shards.count() == 1 || !broker.logs_messages() || !has_values() {
+        return wills;
+    }
+    let others = local.shards().filter(|shard| *shard != client.shard);
+    let barriers = Vec::from_iter(others.map(|shard| propose(local, shard, &Command::Barrier)));
+    let (broker, client_id) = (Arc::clone(broker), client.client_id.clone());
+    let relays = BTreeSet::from([client.shard]);
+    let (mut done, receiver) = oneshot::channel();
+    local.spawn_until_ended(async move {
+        let arrived = async {
+            futures::future::join_all(barriers).await;
+            forwarded(
+                &broker.shards,
+                &broker.dispatch.routes,
+                relays,
+                &[&client_id],
+            )
+            .await;
+            if let Some(mut wills) = wills {
+                wills.wait().await;
+            }
+        };
+        tokio::select! {
+            () = arrived => {}
+            () = done.closed() => {}
+        }
+    });
+    Some(FormerWillsDelivered(receiver))
+}
+
+fn propose(
+    local: &LocalIncarnation,
+    shard: ShardId,
+    command: &Command,
+) -> oneshot::Receiver<Response> {
+    let (sender, receiver) = oneshot::channel();
+    local.propose(shard, command, CommandWaiter::Task(sender));
+    receiver
+}
