@@ -139,19 +139,20 @@ async fn a_change_of_qos_loses_and_repeats_nothing() {
     }
 }
 
-/// Returns a subscriber whose node has stopped applying entries, and two publishers on the leader.
-async fn behind_the_log(name: &'static str) -> (Cluster, NodeId, [Client; 3]) {
+/// Returns a subscriber whose node has stopped applying entries, and two publishers on the other follower.
+async fn behind_the_log(name: &'static str) -> (Cluster, [Client; 3]) {
     let environment = &[("HOLDFAST_TEST_THRESHOLDS", "ahead_of_log_bytes=20000")];
-    let cluster = Cluster::start(
+    let mut cluster = Cluster::start(
         name,
         ClusterOptions {
-            shim: true,
+            proxied: true,
+            cluster: "lease = \"20s\"\nnode_down_after = \"60s\"".to_owned(),
             environment,
             ..options()
         },
     )
     .await;
-    let (leader, lagging, _) = roles(&cluster).await;
+    let (leader, lagging, third) = roles(&cluster).await;
     let hub = subscriber(
         &cluster,
         lagging,
@@ -159,34 +160,34 @@ async fn behind_the_log(name: &'static str) -> (Cluster, NodeId, [Client; 3]) {
         Qos::AtLeastOnce,
     )
     .await;
-    let mut source = publisher(&cluster, leader, "source", V5).await;
-    let other = publisher(&cluster, leader, "other", V5).await;
-    cluster.shim(lagging).hold();
-    for topic in ["unrelated", "unrelated", "t/x"] {
-        Sent::new(topic, "logged", Qos::AtLeastOnce)
-            .retained()
-            .publish(&mut source, 1)
-            .await;
-    }
-    (cluster, lagging, [hub, source, other])
+    let mut source = publisher(&cluster, third, "source", V5).await;
+    let other = publisher(&cluster, third, "other", V5).await;
+    cluster.stall(leader, lagging);
+
+    Sent::new("t/x", "logged", Qos::AtLeastOnce)
+        .retained()
+        .publish(&mut source, 1)
+        .await;
+
+    (cluster, [hub, source, other])
 }
 
 #[tokio::test]
 async fn a_plain_message_waits_for_a_lagging_replica_and_delays_no_other_client() {
-    let (cluster, lagging, [mut hub, mut source, mut other]) =
+    let (mut cluster, [mut hub, mut source, mut other]) =
         behind_the_log("a_plain_message_waits_for_a_lagging_replica_and_delays_no_other_client")
             .await;
     source.publish_qos1(1, "t/x", "live").await;
     let_pass(Duration::from_millis(1_500)).await;
     other.publish_qos1(1, "t/x", "other").await;
     assert_eq!(texts(&take(&mut hub, 1).await), ["other"]);
-    cluster.shim(lagging).release();
+    cluster.heal();
     assert_eq!(texts(&take(&mut hub, 2).await), ["logged", "live"]);
 }
 
 #[tokio::test]
 async fn a_subscriber_is_closed_once_too_many_messages_wait_for_its_replica() {
-    let (cluster, lagging, [mut hub, mut source, _]) =
+    let (mut cluster, [mut hub, mut source, _]) =
         behind_the_log("a_subscriber_is_closed_once_too_many_messages_wait_for_its_replica").await;
     publish_all(&mut source, Qos::AtLeastOnce, "t/x", &payloads("n", 0..100)).await;
     let last = hub.expect_closed(READY_WITHIN).await;
@@ -194,7 +195,7 @@ async fn a_subscriber_is_closed_once_too_many_messages_wait_for_its_replica() {
         matches!(&last[..], [Packet::Disconnect(it)] if it.reason_code == ReasonCode::UseAnotherServer),
         "{last:?}"
     );
-    cluster.shim(lagging).release();
+    cluster.heal();
 }
 
 #[tokio::test]
