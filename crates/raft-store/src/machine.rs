@@ -36,6 +36,7 @@
 //! | `retained_read` | reads of retained messages for new subscriptions |
 //! | `bodies` | message bodies, in memory or on disk |
 //! | `storage`, `load`, `tables` | the state to and from keys and records; reads on demand |
+//! | `invariants` | what debug builds assert after each command and each change of a session |
 //! | `digest` | the hash of the state, and its verification |
 //! | `applied`, `catch_up` | the result of an entry; the effects of an installed snapshot |
 //! | `queries`, `view`, `tally` | lookups; paginated listings for operators; totals for gauges |
@@ -75,6 +76,7 @@ mod idle;
 mod import;
 mod incarnations;
 mod internal_queues;
+mod invariants;
 mod legacy;
 mod lending;
 mod load;
@@ -199,7 +201,7 @@ pub struct Machine {
     deadlines: BTreeSet<(Timestamp, ClientId)>,
     /// Clients with a connection that is not yet recorded as closed, by node incarnation. Derived
     /// from `sessions`.
-    held: BTreeMap<(NodeId, Incarnation), BTreeSet<ClientId>>,
+    connected_clients: BTreeMap<(NodeId, Incarnation), BTreeSet<ClientId>>,
     /// Keys whose stored value is out of date.
     changes: BTreeSet<StateKey>,
     /// The state was loaded, and the next apply must emit its routes, members and settings.
@@ -296,7 +298,7 @@ impl Machine {
             retained: RetainedMessages::default(),
             reads: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            held: BTreeMap::new(),
+            connected_clients: BTreeMap::new(),
             changes: BTreeSet::new(),
             is_unannounced: false,
             matches: Vec::new(),
@@ -368,6 +370,7 @@ impl Machine {
                     Err(_) => Response::Refused(Refusal::Malformed),
                 };
                 self.lend(effects);
+                self.assert_invariants();
                 effects_after.push(effects.len());
                 response
             })

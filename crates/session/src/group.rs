@@ -1,18 +1,24 @@
 //! A shared subscription as one queue, whose messages are lent to its members (decision 0072).
 //!
-//! A message stays with the [`Lender`] until a member has acknowledged it, and is lent only into a free
-//! window. Each member has a [`Borrower`]. The two exchange [`Loan`]s, which may be late or repeated but
-//! keep their order, and [`Report`]s, which arrive once and in order.
+//! A message stays with the [`Lender`] until a member has acknowledged it, and is lent only into a
+//! free window. Each member has a [`Borrower`]. The two exchange [`Loan`]s, which may be late or
+//! repeated but keep their order, and [`Report`]s, which arrive once and in order.
 //!
-//! A borrower accepts only the next loan of its current *generation*, and only if it can send it at once.
-//! Otherwise it starts a new generation, whose first report returns every loan that it has not accepted.
+//! This is credit-based flow control: a *job* is a message of the group, a *loan* is an
+//! unacknowledged delivery, and a report grants *credit* for further loans. Start reading at
+//! [`Lender`], which describes the calling order and how a failed job returns.
+//!
+//! A borrower accepts only the next loan of its current *generation*, and only if it can send it at
+//! once. Otherwise it starts a new generation, whose first report returns every loan that it has
+//! not accepted.
 //!
 //! # Invariants
 //! 1. Each job is exactly one of queued, ready, lent, dead, acknowledged, or counted as dropped.
 //! 2. A job that is lent at QoS 2 or 0 is sent to at most one session.
 //! 3. No loan waits behind the queue of a member.
 //! 4. When nothing is due, no member with a free window has a job that it may take.
-//! 5. The first transmissions of the jobs of one key are in order, unless a member declines or stalls.
+//! 5. The first transmissions of the jobs of one key are in order, unless a member declines or
+//!    stalls.
 //! 6. Each job holds one reference to its body, and the rows restore an equal lender.
 //! 7. A job is dropped as declined only if every member has declined it, offline ones included.
 //! 8. Failures end a job only if it was its member's only suspect one, and never end a dead letter.
@@ -38,4 +44,13 @@ mod version_8;
 pub use borrower::{Borrower, BorrowerState};
 pub use lender::{Extent, Input, Lender, Loss, Output, Queues};
 pub use protocol::{Grant, Group, Job, Loan, MemberId, Outcome, Report, Status, grant_of};
-pub use rows::{Death, Entry, Focus, GroupRow, Member, Phase, Policy, Row, RowError, Rows, Seat};
+pub use rows::{
+    Death, Entry, GroupRow, Isolation, Member, MemberSubscription, Phase, Policy, Row, RowError,
+    Rows,
+};
+
+/// The former name of [`MemberSubscription`].
+#[deprecated(note = "renamed to `MemberSubscription`")]
+pub type Seat = MemberSubscription;
+// The former name. Variants cannot be imported through a type alias, so this is a re-export.
+pub use rows::Isolation as Focus;

@@ -1,27 +1,33 @@
 //! Decides what a connection sends to its client next, as a pure state machine.
 //!
-//! A [`Session`](crate::Session) assigns positions and packet IDs, in a shard or in local memory. The
-//! [`Sender`] of its connection puts those deliveries on the wire, together with the QoS 0 messages
-//! that bypass the session, and returns the client's acknowledgements to the session.
+//! A [`Session`](crate::Session) assigns positions and packet IDs, in a shard or in local memory.
+//! The [`Sender`] of its connection puts those deliveries on the wire, together with the QoS 0
+//! messages that bypass the session, and returns the client's acknowledgements to the session.
 //!
-//! # Contract
-//! - The inputs from the session arrive in the session's order, without gaps except before a
-//!   [`Input::Resync`].
-//! - Queued deliveries leave only on [`Input::Send`]. Apply it after other inputs until it has no
-//!   outputs, and apply [`Input::Settle`] before waiting and at [`Sender::deadline`].
-//! - Outputs are executed in order.
+//! [`Sender`] describes the inputs, the outputs and the calling order.
+//!
+//! # Where a message can wait
+//! | State | Message | Waits for | File |
+//! |---|---|---|---|
+//! | queued | Has a packet ID | The client's window and the socket | `transmit` |
+//! | in flight | Was sent at QoS 1 or 2 | The client's acknowledgement | `in_flight` |
+//! | withheld | Is denied by a recent ACL change | The change to be undone | `withheld` |
+//! | held | QoS 0, on a retained topic | Older values in the session's queue | `order` |
+//! | early | Live, for a new subscription | The subscription's retained messages | `replay` |
+//! | postponed | Has a packet ID, and is early or behind an early one | Likewise | `replay` |
 //!
 //! # Invariants
-//! - An assigned delivery is in exactly one place: the queue, in flight, withheld, or parked behind
-//!   retained messages. It leaves the sender only with an [`Output::Record`], or because the session
-//!   no longer has it.
+//! - An assigned delivery is in exactly one place: the queue, in flight, withheld, or postponed
+//!   behind retained messages. It leaves the sender only with an [`Output::Record`], or because the
+//!   session no longer has it.
 //! - At most `window` PUBLISH packets of this connection are unacknowledged [MQTT-3.3.4-9], however
 //!   many the session has assigned.
 //! - No delivery is sent twice, or after its acknowledgement [MQTT-4.3.3-6].
-//! - After a delivery is dropped, none on its topic is sent until the shard has recorded that. The next
-//!   connection could otherwise send the two out of order (G4).
-//! - A delivery of a hosted session waits without its message, which the shard has, unless the client
-//!   is fast enough for a lookahead. A client that stops reading therefore holds no message in memory.
+//! - After a delivery is dropped, none on its topic is sent until the shard has recorded that. The
+//!   next connection could otherwise send the two out of order (G4).
+//! - A delivery of a hosted session waits without its message, which the shard has, unless the
+//!   client is fast enough for a lookahead. A client that stops reading therefore holds no message
+//!   in memory.
 //! - An acknowledgement completes only what this connection or an earlier one may have sent.
 
 mod ack_delay;
@@ -32,32 +38,33 @@ mod live;
 mod lookahead;
 mod order;
 mod replay;
+mod resume;
 mod transmit;
 mod withheld;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
 use std::time::Duration;
 
-use codec::{PacketId, Qos, ReasonCode, Timestamp};
+use codec::{PacketId, Qos, Timestamp};
 
 use crate::delivery::Delivery;
-use crate::event::Resend;
 use crate::limits::Lookahead;
 use ack_delay::AckDelay;
 pub use event::{Acknowledgement, Bound, Event, Input, Live, Loss, Output, Transmission};
 pub use facts::{Bounds, Extent, Facts, Withholding};
 use in_flight::InFlight;
-use lookahead::Demand;
+use lookahead::AckRate;
 use order::RetainedOrder;
-use replay::{Replay, Standing};
-use transmit::DropProof;
+use replay::{Disposition, Replay};
+use transmit::PendingDrop;
 use withheld::Withheld;
 
 /// The most by which the session's window is widened. Beyond it, allowed messages wait for
 /// withheld ones.
 const EXTRA_WINDOW_MAX: usize = 32_768;
-/// The most by which it is widened in one step, which bounds the work of a log entry.
+/// The most by which the window runs ahead of the withheld messages, which bounds the work of a
+/// log entry.
 const EXTRA_STEP_MAX: usize = 2_048;
 /// The most memory that a delivery in the lookahead may hold beyond the size of its message. The
 /// session bounds only the sizes, which leave out User Properties and Subscription Identifiers.
@@ -65,7 +72,37 @@ const LOOKAHEAD_OVERHEAD_BYTES_MAX: usize = 1_024;
 /// Capacity that the empty queue keeps for reuse.
 const QUEUE_KEPT_MAX: usize = 4;
 
-/// The outbound state of one connection. See the module documentation for the contract.
+/// The outbound state of one connection.
+///
+/// A sender does no I/O and reads no clock. The connection passes each event to [`Self::apply`],
+/// supplies the [`Facts`] that the sender queries, and executes the outputs in order.
+///
+/// # Inputs
+/// | Source | [`Input`] |
+/// |---|---|
+/// | The session | `Resumed`, `Assigned`, `Released`, `Resync` |
+/// | The live plane | `Live` |
+/// | The client | `Acknowledged`, `SubscriptionsChanged`, `Subscribed` |
+/// | A read of retained messages | `ReadStarted`, `ReadDelayed`, `Found`, `StoredCopy`, `ReadEnded` |
+/// | The connection | `RightsChanged`, `Unsendable`, `Send`, `Settle` |
+///
+/// # Outputs
+/// | Destination | [`Output`] |
+/// |---|---|
+/// | The socket | `Publish`, `Pubrel` |
+/// | The session | `Record`, `Propose`, `SetWindow`, `Enqueue` |
+/// | The connection | `Repeat`, `Admitted`, `Violation` |
+/// | Metrics and logs | `Dropped`, `Noted` |
+///
+/// # Calling order
+/// 1. For a hosted session, apply [`Input::Resumed`] first.
+/// 2. Apply the events that have arrived. Those of the session must be in the session's order,
+///    without gaps except before an [`Input::Resync`].
+/// 3. While the socket has capacity, apply [`Input::Send`] until it has no outputs. No other input
+///    sends queued deliveries.
+/// 4. Apply [`Input::Settle`]. It runs the timers, and proposes the acknowledgements that 2 and 3
+///    have recorded.
+/// 5. Wait for an event or for [`Self::deadline`], and continue at 2.
 #[derive(Debug, Default)]
 pub struct Sender {
     /// The most unacknowledged PUBLISH packets on the wire.
@@ -81,15 +118,22 @@ pub struct Sender {
     assigned: u64,
     /// The highest position that an earlier connection may have sent.
     resumed: u64,
-    /// Each delivery that was dropped, with its topic's hash, until the shard has recorded that.
-    dropped: VecDeque<(DropProof, u64)>,
+    /// The drops that the shard has not recorded yet, oldest first.
+    dropped: VecDeque<PendingDrop>,
     ack_delay: AckDelay,
-    demand: Demand,
-    /// What was last requested of the session: the extra window, and the messages of the lookahead.
-    widening: (u16, u16),
+    ack_rate: AckRate,
+    widening: Widening,
     withheld: Option<Box<Withheld>>,
     order: Option<Box<RetainedOrder>>,
     replay: Option<Box<Replay>>,
+}
+
+/// What the sender last requested of the session, beyond the client's window.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Widening {
+    /// Additional slots, which replace those that withheld messages occupy.
+    extra_window: u16,
+    lookahead_messages: u16,
 }
 
 /// A delivery that has a packet ID.
@@ -101,7 +145,7 @@ struct Assigned {
 }
 
 /// The time, facts and outputs of one input.
-struct Step<'a> {
+struct Context<'a> {
     now: Timestamp,
     facts: &'a mut dyn Facts,
     out: &'a mut Vec<Output>,
@@ -126,7 +170,8 @@ impl Sender {
         }
     }
 
-    /// Applies one input, and appends the resulting outputs to `out`. `now` is the connection's clock.
+    /// Applies one input, and appends the resulting outputs to `out`. `now` is the connection's
+    /// clock.
     pub fn apply(
         &mut self,
         now: Timestamp,
@@ -134,23 +179,23 @@ impl Sender {
         facts: &mut dyn Facts,
         out: &mut Vec<Output>,
     ) {
-        let step = &mut Step { now, facts, out };
+        let context = &mut Context { now, facts, out };
         match input {
-            Input::Resumed(in_flight) => self.resume(in_flight, step),
+            Input::Resumed(in_flight) => self.resume(in_flight, context),
             Input::Assigned {
                 position,
                 packet_id,
                 delivery,
-            } => self.enqueue(position, packet_id, delivery, step),
+            } => self.enqueue(position, packet_id, delivery, context),
             Input::Released {
                 packet_id,
                 reason_code,
-            } => self.in_flight.release(packet_id, reason_code, step.out),
-            Input::Resync(in_flight) => self.resync(in_flight, step),
-            Input::Live(live) => self.on_live(live, step),
-            Input::StoredCopy { delivery, after } => self.hold(delivery, Some(after), step),
-            Input::Found { topic, version } => self.on_found(&topic, version, step),
-            Input::Acknowledged(acknowledgement) => self.acknowledge(acknowledgement, step),
+            } => self.in_flight.release(packet_id, reason_code, context.out),
+            Input::Resync(in_flight) => self.resync(in_flight, context),
+            Input::Live(live) => self.on_live(live, context),
+            Input::StoredCopy { delivery, after } => self.hold(delivery, Some(after), context),
+            Input::Found { topic, version } => self.on_found(&topic, version, context),
+            Input::Acknowledged(acknowledgement) => self.acknowledge(acknowledgement, context),
             Input::Unsendable {
                 packet_id,
                 qos,
@@ -162,7 +207,7 @@ impl Sender {
                     qos,
                     keep_s: 0,
                 };
-                self.in_flight.record(decline, step.out);
+                self.in_flight.record(decline, context.out);
             }
             Input::Unsendable {
                 packet_id,
@@ -171,29 +216,29 @@ impl Sender {
                 is_declined: false,
             } => self
                 .in_flight
-                .discard(packet_id, qos, transmission, step.out),
-            Input::RightsChanged { may_withhold } => self.on_rights_changed(may_withhold, step),
+                .discard(packet_id, qos, transmission, context.out),
+            Input::RightsChanged { may_withhold } => self.on_rights_changed(may_withhold, context),
             Input::Subscribed {
                 read,
                 from,
                 filters,
                 ended,
-            } => self.begin_replay(read, from, filters, ended, step),
-            Input::SubscriptionsChanged { gone } => self.on_subscriptions_changed(gone, step),
-            Input::ReadStarted { read, newest } => self.on_read_started(read, newest, step),
-            Input::ReadEnded { read, has_found } => self.on_read_ended(read, has_found, step),
-            Input::ReadDelayed { read } => self.on_read_delayed(read, step),
-            Input::Send { bytes } => self.send(bytes, step),
-            Input::Settle { is_full } => self.settle(is_full, step),
+            } => self.start_replay(read, from, filters, ended, context),
+            Input::SubscriptionsChanged { gone } => self.on_subscriptions_changed(gone, context),
+            Input::ReadStarted { read, newest } => self.on_read_started(read, newest, context),
+            Input::ReadEnded { read, has_found } => self.on_read_ended(read, has_found, context),
+            Input::ReadDelayed { read } => self.on_read_delayed(read, context),
+            Input::Send { bytes } => self.send(bytes, context),
+            Input::Settle { is_full } => self.on_idle(is_full, context),
         }
         debug_assert!(self.in_flight.quota_used() <= usize::from(self.window));
     }
 
-    /// Returns when the sender must next be settled, even if nothing else happens.
+    /// Returns when the sender next needs [`Input::Settle`], even if nothing else happens.
     #[must_use]
     pub fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let deadlines = [
-            self.demand.review_at(),
+            self.ack_rate.review_at(),
             self.withheld.as_ref().and_then(|it| it.deadline()),
             self.order.as_ref().and_then(|it| it.poll_at(now)),
             self.replay.as_ref().and_then(|it| it.deadline()),
@@ -261,65 +306,22 @@ impl Sender {
             || self.replay.as_ref().is_some_and(|it| it.has_marks())
     }
 
-    /// Takes over what an earlier connection left in flight [MQTT-4.4.0-1].
-    fn resume(&mut self, in_flight: Vec<Resend>, step: &mut Step<'_>) {
-        for resend in in_flight {
-            self.resumed = self.resumed.max(resend.position());
-            match resend {
-                Resend::Publish {
-                    position,
-                    packet_id,
-                    delivery,
-                } => self.enqueue(position, packet_id, delivery, step),
-                Resend::Pubrel { packet_id, .. } => {
-                    self.in_flight.await_release(packet_id);
-                    self.in_flight
-                        .release(packet_id, ReasonCode::Success, step.out);
-                }
-            }
-        }
-        self.assigned = self.assigned.max(self.resumed);
-    }
-
-    /// Forgets the deliveries that the session no longer has, and adds the packets that were missed.
-    fn resync(&mut self, in_flight: Vec<Resend>, step: &mut Step<'_>) {
-        let kept: BTreeSet<u64> = in_flight.iter().map(Resend::position).collect();
-        let is_kept = |assigned: &Assigned| kept.contains(&assigned.position);
-        self.queue.retain(is_kept);
-        self.in_flight
-            .void_unless(|position| kept.contains(&position));
-        if let Some(withheld) = &mut self.withheld {
-            withheld.retain(is_kept);
-        }
-        if let Some(replay) = &mut self.replay {
-            replay.retain(is_kept);
-        }
-        for resend in in_flight {
-            match resend {
-                Resend::Publish {
-                    position,
-                    packet_id,
-                    delivery,
-                } => self.enqueue(position, packet_id, delivery, step),
-                Resend::Pubrel { packet_id, .. } if self.in_flight.awaits_release(packet_id) => {
-                    self.in_flight
-                        .release(packet_id, ReasonCode::Success, step.out);
-                }
-                Resend::Pubrel { .. } => {}
-            }
-        }
-    }
-
-    fn enqueue(&mut self, position: u64, packet_id: PacketId, delivery: Delivery, step: &Step<'_>) {
+    fn enqueue(
+        &mut self,
+        position: u64,
+        packet_id: PacketId,
+        delivery: Delivery,
+        context: &Context<'_>,
+    ) {
         if position <= self.assigned {
             return;
         }
         self.assigned = position;
         if delivery.share.is_some() && self.has_marks() {
-            self.move_marks(position, step);
+            self.move_marks(position, context);
         }
         if self.is_hosted && !may_wait_ahead(&delivery) {
-            self.demand.reset();
+            self.ack_rate.reset();
         }
         self.is_loaded = true;
         self.queue.push_back(Assigned {
@@ -329,9 +331,10 @@ impl Sender {
         });
     }
 
-    /// Follows a loan that may have passed the queue, which moves the queued deliveries up by one position.
-    fn move_marks(&mut self, loan: u64, step: &Step<'_>) {
-        let end = step.facts.extent(self.assigned).end;
+    /// Adjusts the marks for a loan that may have overtaken the session's queue. Such a loan raises
+    /// the position of every queued delivery by one.
+    fn move_marks(&mut self, loan: u64, context: &Context<'_>) {
+        let end = context.facts.extent(self.assigned).end;
         let held = self.order.iter_mut().flat_map(|it| it.marks_mut());
         let reads = self.replay.iter_mut().flat_map(|it| it.marks_mut());
         for mark in held.chain(reads) {
@@ -353,10 +356,10 @@ impl Sender {
         self.queue.make_contiguous().sort_by_key(|it| it.position);
     }
 
-    fn acknowledge(&mut self, acknowledgement: Acknowledgement, step: &mut Step<'_>) {
-        if self.in_flight.acknowledge(acknowledgement, step.out) {
+    fn acknowledge(&mut self, acknowledgement: Acknowledgement, context: &mut Context<'_>) {
+        if self.in_flight.acknowledge(acknowledgement, context.out) {
             if matches!(acknowledgement, Acknowledgement::Puback(_)) {
-                self.demand.acknowledged(step.now);
+                self.ack_rate.acknowledged(context.now);
             }
             return;
         }
@@ -367,80 +370,90 @@ impl Sender {
         };
         // A client may acknowledge what it received on an earlier connection before it is resent.
         let resumed = self.resumed;
-        let is_meant = |it: &Assigned| it.position <= resumed && it.delivery.qos == qos;
-        let withheld = self.withheld.as_deref_mut();
-        let index = self.queue.iter().position(|it| it.packet_id == packet_id);
-        let received = match (index, withheld.filter(|it| it.get(packet_id).is_some())) {
-            (Some(index), _) if self.queue.get(index).is_some_and(is_meant) => {
-                self.queue.remove(index)
+        let may_have_received = |it: &Assigned| it.position <= resumed && it.delivery.qos == qos;
+        if let Some(index) = self.queue.iter().position(|it| it.packet_id == packet_id) {
+            if self.queue.get(index).is_some_and(may_have_received) {
+                self.queue.remove(index);
+                self.in_flight.record(acknowledgement, context.out);
             }
-            (None, Some(withheld)) if withheld.get(packet_id).is_some_and(is_meant) => {
-                withheld.remove(packet_id).map(|it| it.assigned)
+        } else if let Some(withheld) = &mut self.withheld
+            && let Some(assigned) = withheld.get(packet_id)
+        {
+            if may_have_received(assigned) {
+                withheld.remove(packet_id);
+                self.in_flight.record(acknowledgement, context.out);
             }
-            (None, None) => return in_flight::respond_to_unknown(acknowledgement, step.out),
-            (Some(_), _) | (None, Some(_)) => None,
-        };
-        if received.is_some() {
-            self.in_flight.record(acknowledgement, step.out);
+        } else {
+            in_flight::respond_to_unknown(acknowledgement, context.out);
         }
     }
 
-    /// Does what is due by time, and passes the acknowledgements and the window on to the shard.
-    fn settle(&mut self, is_full: bool, step: &mut Step<'_>) {
-        self.settle_replays(is_full, step);
+    /// Runs the timers, and passes the acknowledgements and the window on to the shard.
+    fn on_idle(&mut self, is_full: bool, context: &mut Context<'_>) {
+        self.run_replay_timers(is_full, context);
         if self.queue.is_empty() && self.queue.capacity() > QUEUE_KEPT_MAX {
             self.queue = VecDeque::new();
         }
         if !self.is_hosted {
             return;
         }
-        self.forget_recorded_drops(step);
-        self.drop_overdue(step);
-        self.review_lookahead(step);
-        if self.demand.size() == 0 && mem::take(&mut self.is_loaded) {
+        self.forget_recorded_drops(context);
+        self.drop_overdue(context);
+        self.review_lookahead(context);
+        if self.ack_rate.lookahead() == 0 && mem::take(&mut self.is_loaded) {
             for waiting in &mut self.queue {
                 waiting.delivery.body.unload();
             }
         }
-        self.adjust_window(step);
-        self.unblock_window(step);
+        self.adjust_window(context);
+        self.unblock_window(context);
         if let Some(unproposed) = self.in_flight.take_unproposed() {
-            let load = (self.in_flight.len(), self.window);
-            let max_delay = match self.dropped.is_empty() || self.queue.is_empty() {
-                true => self.ack_delay.delay_for(unproposed, load, step.now),
-                false => Duration::ZERO,
+            let max_delay = if self.dropped.is_empty() || self.queue.is_empty() {
+                self.ack_delay
+                    .delay_for(unproposed, self.in_flight.len(), self.window, context.now)
+            } else {
+                // Queued deliveries may be waiting for the shard to record a drop.
+                Duration::ZERO
             };
-            step.out.push(Output::Propose { max_delay });
+            context.out.push(Output::Propose { max_delay });
         }
     }
 
     /// Requests the lookahead, and a window that lets allowed messages pass the withheld ones.
-    /// It runs ahead of their number, so that a long backlog takes few log entries.
-    fn adjust_window(&mut self, step: &mut Step<'_>) {
-        // If nothing is allowed, the backlog may as well stay in the session's queue.
-        let aside = Some(self.withheld_len()).filter(|it| *it > 0 && step.facts.may_receive_some());
-        let aside = aside.unwrap_or(0);
-        let extra = match aside > 0 && aside <= usize::from(self.widening.0) {
-            true => self.widening.0,
-            false => (aside + aside.min(EXTRA_STEP_MAX))
-                .min(EXTRA_WINDOW_MAX)
-                .try_into()
-                .unwrap_or(u16::MAX),
+    fn adjust_window(&mut self, context: &mut Context<'_>) {
+        let widening = Widening {
+            extra_window: self.needed_extra_window(context),
+            lookahead_messages: self.ack_rate.lookahead(),
         };
-        let widening = (extra, self.demand.size());
-        if widening != self.widening && step.facts.may_widen() {
-            self.widening = widening;
-            step.out.push(Output::SetWindow {
-                window: self.window.saturating_add(extra),
-                lookahead: Lookahead {
-                    messages: widening.1,
-                    bytes: match widening.1 {
-                        0 => 0,
-                        _ => step.facts.bounds().lookahead.bytes,
-                    },
-                },
-            });
+        if widening == self.widening || !context.facts.may_widen() {
+            return;
         }
+        self.widening = widening;
+        let messages = widening.lookahead_messages;
+        let bytes = if messages == 0 {
+            0
+        } else {
+            context.facts.bounds().lookahead.bytes
+        };
+        context.out.push(Output::SetWindow {
+            window: self.window.saturating_add(widening.extra_window),
+            lookahead: Lookahead { messages, bytes },
+        });
+    }
+
+    /// Returns more slots than there are withheld messages, so that a long backlog takes few log
+    /// entries.
+    fn needed_extra_window(&self, context: &Context<'_>) -> u16 {
+        let withheld = self.withheld_len();
+        // If nothing is allowed, the backlog may as well stay in the session's queue.
+        if withheld == 0 || !context.facts.may_receive_some() {
+            return 0;
+        }
+        if withheld <= usize::from(self.widening.extra_window) {
+            return self.widening.extra_window;
+        }
+        let extra = (withheld + withheld.min(EXTRA_STEP_MAX)).min(EXTRA_WINDOW_MAX);
+        extra.try_into().unwrap_or(u16::MAX)
     }
 }
 

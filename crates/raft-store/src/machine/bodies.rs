@@ -265,6 +265,7 @@ impl Bodies {
     /// Adds a reference to a body.
     pub(super) fn retain(&mut self, id: u64) {
         if let Some(body) = self.load(id) {
+            debug_assert!(body.references > 0, "body {id} was already deleted");
             body.references = body.references.saturating_add(1);
             self.mark_changed(id);
         }
@@ -292,6 +293,7 @@ impl Bodies {
     }
 
     fn mark_changed(&mut self, id: u64) {
+        debug_assert!(id < self.next, "body {id} was never created");
         if id < self.saved_below {
             self.changed.insert(id);
         }

@@ -1,5 +1,9 @@
-//! PURE. Shared subscriptions as work queues: the view from which a leader decides what to move, and
-//! the move of deliveries from a member to the unplaced queue (decision 0017).
+//! PURE. Shared subscriptions as work queues: the view from which a leader decides what to move,
+//! and the move of deliveries from a member to the unplaced queue (decision 0017).
+//!
+//! The stored formats have no field for the key of a sticky group's job, so two other fields carry
+//! it: the Subscription Identifier in a group's queue ([`stored_affinity`]), and the publisher's
+//! client ID in the outbox ([`keyed_publisher`]).
 
 use std::sync::Arc;
 
@@ -13,7 +17,8 @@ use crate::model::command::{Effect, MoveShared, OutboxTarget, Refusal, Response}
 use crate::model::feature::Feature;
 use crate::model::paging::FREED_BODY;
 
-/// The client ID of a declared group's queue is this prefix, which clients cannot use, and its filter.
+/// The client ID of a declared group's queue is this prefix, which clients cannot use, and its
+/// filter.
 pub(super) const QUEUE_PREFIX: &str = "$admin/";
 /// A move ends at about this size, because unplaced messages count toward the limit of the outbox.
 const MOVE_BYTES_MAX: u64 = 4 << 20;
@@ -84,12 +89,12 @@ pub(super) fn key_of(affinity: Affinity) -> u32 {
     u32::from(affinity.short()).saturating_add(1)
 }
 
-/// Returns the publisher that stands for the key of a moved job, which is 0 if it has none.
+/// Encodes the key of a moved job as a publisher's client ID. A job without a key uses 0.
 pub(super) fn keyed_publisher(key: u32) -> Option<ClientId> {
     ClientId::new(&format!("{QUEUE_PREFIX}$share/{key}")).ok()
 }
 
-/// Returns the key that such a publisher stands for, or `None` if the message was not moved.
+/// Decodes the key from a [`keyed_publisher`]. Returns `None` if the message was not moved.
 pub(super) fn moved_key(publisher: &ClientId) -> Option<u32> {
     publisher
         .as_str()
@@ -99,49 +104,54 @@ pub(super) fn moved_key(publisher: &ClientId) -> Option<u32> {
         .ok()
 }
 
-/// Returns the Subscription Identifier in which the queue of a declared group keeps the affinity of a
-/// message. The queue never sends, and a delivery does not know its publisher.
+/// Returns the Subscription Identifier in which the queue of a declared group keeps the affinity of
+/// a message. The queue never sends, and a delivery does not know its publisher.
 pub(super) fn stored_affinity(
     member: &ClientId,
     affinity: Affinity,
 ) -> Option<SubscriptionIdentifier> {
-    SubscriptionIdentifier::new(key_of(affinity)).filter(|_| is_group_queue(member))
+    if !is_group_queue(member) {
+        return None;
+    }
+    SubscriptionIdentifier::new(key_of(affinity))
 }
 
-/// Returns the publisher of a delivery that leaves a member. From the queue of a declared group, it is
-/// the same for all messages with the same affinity.
+/// Returns the publisher of a delivery that leaves a member. From the queue of a declared group, it
+/// is the same for all messages with the same affinity.
 pub(super) fn moved_publisher(member: &ClientId, delivery: &Delivery) -> ClientId {
-    let affinity = delivery
-        .identifiers
-        .first()
-        .filter(|_| is_group_queue(member));
-    let publisher = affinity.and_then(|it| keyed_publisher(it.get()));
-    publisher.unwrap_or_else(|| member.clone())
+    if is_group_queue(member)
+        && let Some(key) = delivery.identifiers.first()
+        && let Some(publisher) = keyed_publisher(key.get())
+    {
+        return publisher;
+    }
+    member.clone()
 }
 
 impl Machine {
     /// Returns every shared subscription that has persistent members in this shard. O(members).
     #[must_use]
     pub fn shared_groups(&self) -> Vec<GroupView> {
-        let view = |(filter, members): (&TopicFilter, &mut dyn Iterator<Item = &ClientId>)| {
+        let mut views = Vec::new();
+        for (filter, client_ids) in self.shared.groups() {
+            let mut members = Vec::new();
             let mut idle = 0_usize;
-            let members = members
-                .filter_map(|member| self.member_view(member))
-                .filter(|member| {
-                    let is_idle =
-                        member.window.is_none() && member.in_flight == 0 && member.queued == 0;
-                    idle = idle.saturating_add(is_idle.into());
-                    !is_idle || idle <= IDLE_LISTED_MAX || is_group_queue(&member.client_id)
-                });
-            GroupView {
-                filter: filter.clone(),
-                members: members.collect(),
+            for member in client_ids.filter_map(|it| self.member_view(it)) {
+                let is_idle =
+                    member.window.is_none() && member.in_flight == 0 && member.queued == 0;
+                if is_idle {
+                    idle = idle.saturating_add(1);
+                }
+                if !is_idle || idle <= IDLE_LISTED_MAX || is_group_queue(&member.client_id) {
+                    members.push(member);
+                }
             }
-        };
-        let groups = self.shared.groups();
-        groups
-            .map(|(filter, mut members)| view((filter, &mut members)))
-            .collect()
+            views.push(GroupView {
+                filter: filter.clone(),
+                members,
+            });
+        }
+        views
     }
 
     /// Returns the messages for shared subscriptions that wait for a target, oldest first.
@@ -177,8 +187,8 @@ impl Machine {
         })
     }
 
-    /// Takes the oldest deliveries of a group from a member, so that the leader can place them anew.
-    /// Responds with their number.
+    /// Takes the oldest deliveries of a group from a member, so that the leader can place them
+    /// anew. Responds with their number.
     pub(super) fn move_shared(
         &mut self,
         order: &MoveShared,
@@ -217,8 +227,8 @@ impl Machine {
         }
     }
 
-    /// Drops the expired deliveries that a move has brought to the front of a queue. Freed ones start no
-    /// search, so they might never be counted.
+    /// Drops the expired deliveries that a move has brought to the front of a queue. Freed ones
+    /// start no search, so they might never be counted.
     fn drop_expired_after_move(&mut self, member: &ClientId, effects: &mut Vec<Effect>) {
         if self.has(Feature::ExactLimits) {
             let mut outputs = Vec::new();
@@ -228,8 +238,10 @@ impl Machine {
         }
     }
 
-    /// Ends the unacknowledged QoS 1 deliveries of an offline member, and returns those that are not loans.
-    /// One at QoS 2 stays [MQTT-4.8.2-5], except in the queue of a declared group, which never sends.
+    /// Ends the unacknowledged QoS 1 deliveries of an offline member. Loans are recorded as failed,
+    /// and the other deliveries are returned for the caller to reassign.
+    /// One at QoS 2 stays [MQTT-4.8.2-5], except in the queue of a declared group, which never
+    /// sends.
     pub(super) fn take_sent(
         &mut self,
         member: &ClientId,
@@ -238,31 +250,37 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Vec<Delivery> {
         let in_flight = self.session(member).map(session::Session::resume);
-        let in_flight = in_flight.into_iter().flatten().filter_map(|resend| {
+        let max = usize::try_from(max).unwrap_or(usize::MAX);
+        let mut inputs = Vec::new();
+        let mut taken = Vec::new();
+        for resend in in_flight.unwrap_or_default() {
+            if inputs.len() >= max {
+                break;
+            }
             let Resend::Publish {
                 packet_id,
                 delivery,
                 position,
             } = resend
             else {
-                return None;
+                continue;
             };
-            let input = match delivery.qos {
+            if delivery.share.as_deref() != Some(group) {
+                continue;
+            }
+            // The session forgets the delivery as if its client had acknowledged it.
+            inputs.push(match delivery.qos {
                 Qos::AtLeastOnce => Input::Puback { packet_id },
                 Qos::ExactlyOnce if is_group_queue(member) => Input::Pubrec {
                     packet_id,
                     reason_code: ReasonCode::UnspecifiedError,
                 },
-                Qos::AtMostOnce | Qos::ExactlyOnce => return None,
-            };
-            (delivery.share.as_deref() == Some(group)).then_some((input, (position, delivery)))
-        });
-        let max = usize::try_from(max).unwrap_or(usize::MAX);
-        let (inputs, sent): (Vec<Input>, Vec<(u64, Delivery)>) = in_flight.take(max).unzip();
-        let others = sent
-            .into_iter()
-            .filter(|(position, _)| !self.return_loan(member, *position, Outcome::Failed));
-        let taken = Vec::from_iter(others.map(|(_, delivery)| delivery));
+                Qos::AtMostOnce | Qos::ExactlyOnce => continue,
+            });
+            if !self.return_loan(member, position, Outcome::Failed) {
+                taken.push(delivery);
+            }
+        }
         for delivery in &taken {
             self.bodies.retain(delivery.body.id());
         }
@@ -272,9 +290,9 @@ impl Machine {
         taken
     }
 
-    /// Removes up to `max` deliveries of the group from a member's queue. Those of other subscriptions
-    /// keep their order, and close the gaps. Freed ones are dropped: they belong to no group, and would
-    /// collect until no move could pass them.
+    /// Removes up to `max` deliveries of the group from a member's queue. Those of other
+    /// subscriptions keep their order, and close the gaps. Freed ones are dropped: they belong to
+    /// no group, and would collect until no move could pass them.
     fn take_queued(
         &mut self,
         order: &MoveShared,
@@ -288,8 +306,11 @@ impl Machine {
         let (Some(session), Some(queue)) = (&mut record.session, &mut record.queue) else {
             return Vec::new();
         };
-        let (mut taken, mut passed) = (Vec::new(), Vec::new());
-        let (mut count, mut bytes, mut freed) = (0_u64, 0_u64, 0_usize);
+        let mut taken = Vec::new();
+        let mut passed = Vec::new();
+        let mut count = 0_u64;
+        let mut bytes = 0_u64;
+        let mut freed = 0_usize;
         while count < max
             && bytes < MOVE_BYTES_MAX
             && passed.len() < PASSED_MAX
@@ -317,7 +338,9 @@ impl Machine {
             self.segments.push_front(queue, delivery);
         }
         session.skip_backlog(count.saturating_add(freed));
-        record.queue.take_if(|queue| queue.len == 0);
+        if record.queue.as_ref().is_some_and(|queue| queue.len == 0) {
+            record.queue = None;
+        }
         taken
     }
 }

@@ -171,22 +171,24 @@ impl Machine {
     }
 
     /// Adds a connection to the index by incarnation.
-    pub(super) fn hold(&mut self, client_id: &ClientId, holder: &Holder) {
-        let held = self.held.entry((holder.node, holder.incarnation));
-        held.or_default().insert(client_id.clone());
+    pub(super) fn index_connection(&mut self, client_id: &ClientId, holder: &Holder) {
+        let connected = self
+            .connected_clients
+            .entry((holder.node, holder.incarnation));
+        connected.or_default().insert(client_id.clone());
     }
 
     /// Removes the index entry of a connection unless another one of this client shares it.
-    pub(super) fn forget_held(&mut self, client_id: &ClientId, gone: &Holder) {
+    pub(super) fn unindex_connection(&mut self, client_id: &ClientId, gone: &Holder) {
         let of = (gone.node, gone.incarnation);
         let is_shared = self.sessions.get(client_id).is_some_and(|record| {
             let mut others = record.connections();
             others.any(|holder| (holder.node, holder.incarnation) == of)
         });
-        if !is_shared && let Some(held) = self.held.get_mut(&of) {
-            held.remove(client_id);
-            if held.is_empty() {
-                self.held.remove(&of);
+        if !is_shared && let Some(connected) = self.connected_clients.get_mut(&of) {
+            connected.remove(client_id);
+            if connected.is_empty() {
+                self.connected_clients.remove(&of);
             }
         }
     }
@@ -196,8 +198,8 @@ impl Machine {
     pub(super) fn ended_connections(
         &self,
     ) -> impl Iterator<Item = (&(NodeId, Incarnation), &BTreeSet<ClientId>)> {
-        let held = self.held.iter();
-        held.filter(|((node, incarnation), _)| self.is_incarnation_over(*node, *incarnation))
+        let connected = self.connected_clients.iter();
+        connected.filter(|((node, incarnation), _)| self.is_incarnation_over(*node, *incarnation))
     }
 
     /// Step: closes connections of ended incarnations.
@@ -218,7 +220,7 @@ impl Machine {
             return;
         }
         let ended = self.ended_connections();
-        let ended = ended.filter(|(_, held)| held.contains(client_id));
+        let ended = ended.filter(|(_, connected)| connected.contains(client_id));
         let ended: Vec<_> = ended.map(|(of, _)| *of).collect();
         for (node, upto) in ended {
             self.end_connections(client_id, node, upto, effects);
@@ -228,8 +230,14 @@ impl Machine {
     /// Closes the connections of a node's incarnations up to `upto`, as far as the budget allows.
     fn close_connections(&mut self, node: NodeId, upto: Incarnation, effects: &mut Vec<Effect>) {
         while self.budget.left > 0 {
-            let mut held = self.held.range((node, Incarnation(0))..=(node, upto));
-            let Some(client_id) = held.next().and_then(|(_, held)| held.first()).cloned() else {
+            let mut connected = self
+                .connected_clients
+                .range((node, Incarnation(0))..=(node, upto));
+            let Some(client_id) = connected
+                .next()
+                .and_then(|(_, connected)| connected.first())
+                .cloned()
+            else {
                 return;
             };
             let subscriptions = self.session(&client_id).map(Session::subscription_count);

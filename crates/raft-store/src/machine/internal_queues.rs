@@ -34,7 +34,8 @@ impl Machine {
     pub(super) fn set_own_limits(
         &mut self,
         client_id: &ClientId,
-        (queue_messages_max, queue_bytes_max): (u32, u64),
+        queue_messages_max: u32,
+        queue_bytes_max: u64,
         session_expiry_interval_s: u32,
     ) {
         let deadline = |machine: &Self| {

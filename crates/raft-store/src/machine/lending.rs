@@ -1,7 +1,17 @@
 //! PURE. Shared subscriptions as queues that lend their messages (decision 0072).
 //!
-//! Shard 0 has the [`Lender`] and the queues of all groups. Each shard has the borrowers of its sessions.
-//! Within shard 0 the two call each other, and everywhere else they exchange commands.
+//! Shard 0 has the [`Lender`] and the queues of all groups. Each shard has the borrowers of its
+//! sessions. Within shard 0 the two call each other, and everywhere else they exchange commands.
+//!
+//! [`Lender`] describes what happens to a failed job. The failure reaches it in one of three ways:
+//! - **A hosted session stays offline.** After the grace period, the leader of its shard proposes
+//!   [`GroupCommand::Return`] if another member is connected. `return_jobs` records the session's
+//!   QoS 1 loans as failed, `report_touched` makes the report, and `pass_report` passes it on.
+//!   Outside shard 0, the report is stored until [`GroupCommand::TakeReports`] has relayed it.
+//! - **A session ends.** Its last report comes from `end_borrower`, or, for a transient session,
+//!   from its connection as [`GroupCommand::Report`].
+//! - **The node of a transient session is declared down.** [`Machine::lend`] finds the member, and
+//!   calls `end_lost_member`.
 //!
 //! Invariant: between commands, every borrower has made the report that is due.
 //!
@@ -9,19 +19,19 @@
 //! |---|---|
 //! | `queues` | the queue of each group: declaring, filling and purging it |
 //! | `borrowers` | the borrowers of hosted sessions |
-//! | `matching` | the way of one message to all groups that match it |
+//! | `matching` | the delivery of one message to all groups that match it |
 //! | `grace` | the return of loans from sessions whose connections have ended |
 //! | `reports` | reports from connections and from other shards |
 //! | `start` | the change from the earlier scheme, and recovery |
-//! | `room` | the room that a group keeps after that change |
+//! | `capacity` | the queue capacity that a group keeps after that change |
 //! | `rows`, `views` | the stored form; what nodes read |
 
 mod borrowers;
+mod capacity;
 mod grace;
 mod matching;
 mod queues;
 mod reports;
-mod room;
 mod rows;
 mod start;
 mod views;
@@ -35,7 +45,7 @@ use session::group::{
 };
 use session::{Body, DropCause};
 
-use self::borrowers::Hosted;
+use self::borrowers::HostedBorrower;
 pub use self::grace::Debtor;
 pub(super) use self::queues::Bounded;
 use self::queues::{Backlogs, GroupQueue};
@@ -63,12 +73,13 @@ pub(super) struct Lending {
     /// The declared groups, with their dead-letter topics.
     declared: BTreeMap<Group, Option<TopicName>>,
     connections: Connections,
-    borrowers: BTreeMap<ClientId, Hosted>,
+    borrowers: BTreeMap<ClientId, HostedBorrower>,
     /// The borrowers that may have to report; empty between commands.
     touched: Vec<ClientId>,
     /// The reports that shard 0 may not have taken, by number.
     reports: BTreeMap<u64, (MemberId, Report)>,
-    /// No later report is saved, so those that are taken before the next save are never written.
+    /// The number of the newest report at the last save. A later report that shard 0 takes before
+    /// the next save is never written.
     saved_report: u64,
     /// The rows whose stored value is out of date, except for jobs that were never saved.
     changed: BTreeSet<LendingKey>,
@@ -114,7 +125,11 @@ impl Machine {
         match command {
             GroupCommand::Start { shards } => self.start_lending(shards, effects),
             GroupCommand::Joined(joiner) => self.stop_awaiting(|it| *it == joiner, effects),
-            GroupCommand::Enroll(clients) => clients.iter().for_each(|it| self.enroll(it)),
+            GroupCommand::Enroll(clients) => {
+                for client_id in &clients {
+                    self.enroll(client_id);
+                }
+            }
             GroupCommand::Declare(group, Some(declaration)) => {
                 self.declare(&group, declaration, effects)
             }
@@ -145,12 +160,13 @@ impl Machine {
                 position,
                 message,
                 targets,
-            } => self.bury((group, position), &message, targets, effects),
+            } => self.forward_dead_letter(group, position, &message, targets, effects),
         }
         Response::Done
     }
 
-    /// Passes on the reports that are due, and lends as far as the budget allows. Follows each command.
+    /// Passes on the reports that are due, and lends as far as the budget allows. Follows each
+    /// command.
     pub(super) fn lend(&mut self, effects: &mut Vec<Effect>) {
         if !self.is_lending() {
             return;
@@ -194,7 +210,7 @@ impl Machine {
         self.call_lender(effects, Lender::start_current_rules);
     }
 
-    fn tell_lender(&mut self, input: Input, effects: &mut Vec<Effect>) {
+    fn apply_to_lender(&mut self, input: Input, effects: &mut Vec<Effect>) {
         self.call_lender(effects, |lender, now, queues, out| {
             lender.apply(now, input, queues, out)
         });
@@ -228,7 +244,9 @@ impl Machine {
                 Output::Lend(member, loan) => self.pass_loan(member, loan, effects),
                 Output::Released(body) => self.bodies.release(body),
                 Output::Dropped(loss) => {
-                    effects.extend(cause_of(loss).map(|cause| Effect::Dropped { cause }))
+                    if let Some(cause) = cause_of(loss) {
+                        effects.push(Effect::Dropped { cause });
+                    }
                 }
                 Output::Started(group) => self.open_queue(&group),
                 Output::Ended(group) => self.close_queue(&group, effects),
@@ -238,6 +256,8 @@ impl Machine {
         result
     }
 
+    /// Passes a loan to a connection as an effect, or to a session of this shard by a call. For a
+    /// session of another shard, it only changes the counter that the relay task watches.
     fn pass_loan(&mut self, member: MemberId, loan: Loan, effects: &mut Vec<Effect>) {
         if !member.is_hosted {
             self.bodies.prefetch(loan.job.body.id);
@@ -277,9 +297,10 @@ impl Machine {
     }
 
     /// Forwards a dead letter, unless its job is no longer dead.
-    fn bury(
+    fn forward_dead_letter(
         &mut self,
-        (group, position): (Group, u64),
+        group: Group,
+        position: u64,
         message: &Message,
         targets: Targets,
         effects: &mut Vec<Effect>,
@@ -288,13 +309,33 @@ impl Machine {
         if entry.is_some_and(|it| matches!(it.phase, Phase::Dead(_)))
             && let Some(publisher) = group_queue_id(&group)
         {
-            self.tell_lender(Input::Buried(group, position), effects);
+            self.apply_to_lender(Input::Buried(group, position), effects);
             self.forward(&publisher, message, None, targets, effects);
         }
     }
 }
 
 impl Lending {
+    /// Asserts what holds between commands.
+    pub(super) fn assert_invariants(&self) {
+        debug_assert!(self.touched.is_empty(), "a borrower has not reported");
+        debug_assert!(
+            self.declared.len() <= self.queues.len(),
+            "a declared group has no queue"
+        );
+        let Some(status) = &self.status else {
+            debug_assert!(
+                self.borrowers.is_empty() && self.reports.is_empty(),
+                "a shard has borrowers before it has started to lend"
+            );
+            return;
+        };
+        debug_assert!(
+            self.reports.keys().next_back() <= Some(&status.last_report),
+            "the number of a report would be reused"
+        );
+    }
+
     fn mark_changed(&mut self, row: Row) {
         let key = match row {
             Row::Group(group) => LendingKey::Group(group),

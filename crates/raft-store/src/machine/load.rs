@@ -353,7 +353,7 @@ impl Machine {
             return Err(ReadError::Inconsistent(StateKey::Session(client_id)).into());
         }
         for holder in record.connections() {
-            self.hold(&client_id, holder);
+            self.index_connection(&client_id, holder);
         }
         let session = record.session.as_deref();
         if let Some(deadline) = session.and_then(Session::next_deadline) {

@@ -128,6 +128,11 @@ impl Outbox {
         let number = queue.next_number;
         queue.next_number = number.saturating_add(1);
         queue.items.insert(number, item);
+        debug_assert_eq!(
+            queue.items.keys().next_back(),
+            Some(&number),
+            "a new item is not the last of its target"
+        );
         number
     }
 
@@ -185,6 +190,11 @@ impl Outbox {
             self.bytes = self.bytes.saturating_sub(item.body.size_bytes.into());
             self.member_bytes = self.member_bytes.saturating_sub(item.member_bytes(target));
         }
+        debug_assert!(self.member_bytes <= self.bytes);
+        debug_assert!(
+            self.bytes == 0 || self.targets.values().any(|it| !it.items.is_empty()),
+            "an empty outbox has a size"
+        );
     }
 
     /// Restores a target's numbering from storage.

@@ -423,10 +423,8 @@ impl Machine {
                 Output::Dropped { cause } => effects.push(Effect::Dropped { cause }),
                 Output::DisconnectQueueFull => {
                     if let Some(holder) = holder {
-                        effects.push(Effect::Close {
-                            holder,
-                            reason: CloseReason::QueueFull,
-                        });
+                        let reason = CloseReason::QueueFull;
+                        effects.push(Effect::Close { holder, reason });
                     }
                 }
                 // The caller reads these results. A hosted session never sends without a packet ID.
@@ -440,6 +438,7 @@ impl Machine {
                 | Output::Ended => {}
             }
         }
+        self.assert_session_invariants(client_id);
     }
 
     /// Returns an unacknowledged message of an ended session to its group.

@@ -30,7 +30,7 @@ impl Machine {
         self.close_ended_connections(effects);
         let live = self.nodes.iter().filter(|(_, known)| !known.down);
         let live = live.map(|(node, known)| (*node, known.incarnation));
-        let holding = self.held.keys().copied();
+        let holding = self.connected_clients.keys().copied();
         let live: BTreeSet<_> = live.chain(holding).collect();
         for (node, incarnation) in live {
             self.declare_down(node, incarnation, effects);

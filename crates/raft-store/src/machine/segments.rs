@@ -53,6 +53,14 @@ fn memory(delivery: &Delivery) -> u64 {
     count(delivery.identifier_bytes()).saturating_add(DELIVERY_BYTES)
 }
 
+fn assert_totals(queue: &PagedQueue) {
+    debug_assert!(queue.freed <= queue.len, "too many are freed: {queue:?}");
+    debug_assert!(
+        queue.len > 0 || queue.bytes == 0,
+        "an empty queue has a size: {queue:?}"
+    );
+}
+
 /// Reads a segment of `queue` from the tables.
 fn read(
     reader: &Reader,
@@ -105,6 +113,7 @@ impl Segments {
         queue.freed = queue
             .freed
             .saturating_add((body == COUNTED_AS_FREED).into());
+        assert_totals(queue);
     }
 
     /// Removes the oldest delivery of a queue. Returns `None` if it is empty or a read failed.
@@ -129,6 +138,7 @@ impl Segments {
             self.remove(id);
             self.enter_first_segment(queue)?.body.expires_at()
         });
+        assert_totals(queue);
         Some(delivery)
     }
 
@@ -166,6 +176,7 @@ impl Segments {
             delivery.share = None;
             delivery.body = Body::Stored(replacement);
         }
+        assert_totals(queue);
     }
 
     /// Loads the first segment of a queue, and asks to prefetch the second. Returns the oldest
@@ -262,6 +273,10 @@ impl Segments {
         }
         let evicted = before.saturating_sub(self.bytes());
         self.saved_bytes = self.saved_bytes.saturating_sub(evicted);
+        debug_assert!(
+            !self.cached.is_empty() || self.delivery_bytes == 0,
+            "an empty cache has a size"
+        );
     }
 
     /// Returns the approximate memory of the cached segments.

@@ -103,6 +103,7 @@ impl<R> SessionTable<R> {
         if self.hints.len() < wanted {
             self.hints = vec![None; wanted.next_power_of_two()];
         }
+        self.assert_invariants();
     }
 
     pub(super) fn remove(&mut self, client_id: &ClientId) -> Option<Box<R>> {
@@ -112,6 +113,7 @@ impl<R> SessionTable<R> {
             hint.take_if(|(_, hinted)| *hinted == slot);
         }
         self.vacant.push(slot);
+        self.assert_invariants();
         self.records.get_mut(index(slot))?.take()
     }
 
@@ -129,6 +131,14 @@ impl<R> SessionTable<R> {
 
     pub(super) fn values(&self) -> impl Iterator<Item = &R> {
         self.iter().map(|(_, record)| record)
+    }
+
+    fn assert_invariants(&self) {
+        debug_assert_eq!(
+            self.slots.len().saturating_add(self.vacant.len()),
+            self.records.len(),
+            "a slot is neither used nor vacant"
+        );
     }
 
     fn at(&self, slot: u32) -> Option<&R> {

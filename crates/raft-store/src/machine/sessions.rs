@@ -95,7 +95,7 @@ impl Machine {
             self.set_shared_connected(&client_id, session, true);
         }
         let former_connections = !formers.is_empty();
-        self.hold(&client_id, &holder);
+        self.index_connection(&client_id, &holder);
         let record = SessionRecord {
             epoch,
             holder: Some(holder),
@@ -300,7 +300,7 @@ impl Machine {
         };
         self.report_takeover(client_id, TAKEOVER);
         self.end_presence(epoch, reason.unwrap_or(NODE_DOWN));
-        self.forget_held(client_id, &holder);
+        self.unindex_connection(client_id, &holder);
         self.changes.insert(StateKey::Session(client_id.clone()));
         let Some(record) = self.sessions.get_mut(client_id) else {
             return Response::Done;
@@ -392,7 +392,7 @@ impl Machine {
             Ending::Normal => self.remove_will(epoch),
             Ending::Abnormal => self.will_due_now(epoch),
         }
-        self.forget_held(client_id, &former);
+        self.unindex_connection(client_id, &former);
         self.changes.insert(StateKey::Session(client_id.clone()));
         self.forget_if_empty(client_id);
         Response::Done

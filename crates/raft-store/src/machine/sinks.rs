@@ -107,8 +107,12 @@ impl Machine {
         if let Some(record) = self.sessions.get_mut(client_id) {
             (record.epoch, record.owner) = (epoch, Utf8::try_from(OWNER).ok());
         }
-        let limits = (sink.messages_max, sink.bytes_max);
-        self.set_own_limits(client_id, limits, sink.session_expiry_interval_s);
+        self.set_own_limits(
+            client_id,
+            sink.messages_max,
+            sink.bytes_max,
+            sink.session_expiry_interval_s,
+        );
         for (filter, _) in self.subscriptions_of(client_id).unwrap_or_default() {
             if sink.filters.contains(&filter) {
                 continue;

@@ -70,7 +70,7 @@ impl Machine {
     /// Returns the number of sessions with a connection that is not recorded as closed.
     #[must_use]
     pub fn connected_count(&self) -> usize {
-        self.held.values().map(BTreeSet::len).sum()
+        self.connected_clients.values().map(BTreeSet::len).sum()
     }
 
     /// Returns the number of subscriptions of hosted sessions, including shared ones.

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use codec::{ClientId, Message, Qos, TopicFilter, TopicName};
-use session::group::{BorrowerState, Entry, Group, GroupRow, Member, MemberId, Report, Seat};
+use session::group::{
+    BorrowerState, Entry, Group, GroupRow, Member, MemberId, MemberSubscription, Report,
+};
 use session::internal::{Declines, History, Turns};
 
 use crate::model::command::Targets;
@@ -194,5 +196,5 @@ pub enum LendingRecord {
     /// A report, and its member.
     Report(MemberId, Report),
     /// A seat.
-    Seat(Seat),
+    Seat(MemberSubscription),
 }

@@ -46,7 +46,8 @@ impl From<BorrowerState> for Borrower {
 }
 
 impl Borrower {
-    /// Creates the borrower of a session that has its first shared subscription. Call [`Self::set_grant`] next.
+    /// Creates the borrower of a session that has its first shared subscription. Call
+    /// [`Self::set_grant`] next.
     #[must_use]
     pub fn new(status: Status) -> Self {
         Self::from(BorrowerState {
@@ -64,15 +65,15 @@ impl Borrower {
         &self.state
     }
 
-    /// Decides about a loan. If it is accepted, the caller must send it, and then call [`Self::on_sent`] or
-    /// [`Self::on_finished`].
+    /// Decides about a loan. If it is accepted, the caller must send it, and then call
+    /// [`Self::on_sent`] or [`Self::on_finished`].
     pub fn accepts(&mut self, loan: &Loan, can_send: bool) -> bool {
         let state = &mut self.state;
         if loan.generation != state.generation || loan.number != state.seen.saturating_add(1) {
             return false;
         }
         if !can_send || !state.status.has_connection() {
-            self.refuse_unseen();
+            self.start_generation();
             return false;
         }
         state.seen = loan.number;
@@ -91,12 +92,15 @@ impl Borrower {
 
     /// Records the end of the delivery at a position. Returns whether it was a loan.
     pub fn settle(&mut self, position: u64, outcome: Outcome) -> bool {
-        let number = self.state.loans.remove(&position);
-        self.outcomes.extend(number.map(|number| (number, outcome)));
-        number.is_some()
+        let Some(number) = self.state.loans.remove(&position) else {
+            return false;
+        };
+        self.outcomes.push((number, outcome));
+        true
     }
 
-    /// Settles the loans that the session has finished with. It counts those that it drops itself.
+    /// Ends the loans that the session has completed. A loan that the session has dropped is `Done`
+    /// too, because the session has already counted the loss.
     pub fn follow(&mut self, outputs: &[Output]) {
         for output in outputs {
             if let Output::Completed { position }
@@ -129,23 +133,26 @@ impl Borrower {
         }
         self.is_changed = true;
         if status != Status::Connected {
-            self.refuse_unseen();
+            self.start_generation();
         }
     }
 
     /// Records the change of a shared subscription. Loans in transit may not fit it.
     pub fn set_grant(&mut self, group: Group, grant: Option<Grant>) {
         self.grants.insert(group, grant);
-        self.refuse_unseen();
+        self.start_generation();
     }
 
-    /// Asks for the jobs that the member has declined, because its rights or its connection have changed.
+    /// Asks for the jobs that the member has declined, because its rights or its connection have
+    /// changed.
     #[doc(hidden)]
     pub fn withdraw_declines(&mut self) {
-        (self.withdraws_declines, self.is_changed) = (true, true);
+        self.withdraws_declines = true;
+        self.is_changed = true;
     }
 
-    fn refuse_unseen(&mut self) {
+    /// Rejects all loans in transit. The lender takes them back when it sees the new generation.
+    fn start_generation(&mut self) {
         self.state.generation = self.state.generation.saturating_add(1);
         self.is_changed = true;
     }
@@ -163,13 +170,17 @@ impl Borrower {
             return None;
         }
         state.limit = limit;
+        let grants = if mem::take(&mut self.withdraws_declines) || !self.grants.is_empty() {
+            Some((client_id.clone(), mem::take(&mut self.grants)))
+        } else {
+            None
+        };
         Some(Report {
             generation: state.generation,
             seen: state.seen,
             limit,
             status: state.status,
-            grants: (mem::take(&mut self.withdraws_declines) || !self.grants.is_empty())
-                .then(|| (client_id.clone(), mem::take(&mut self.grants))),
+            grants,
             outcomes: mem::take(&mut self.outcomes),
         })
     }

@@ -1,5 +1,5 @@
-//! Sorts the entries of a group by the members that may take them, so that a search passes any number of
-//! suspect or declined jobs at once.
+//! Sorts the entries of a group by the members that may take them, so that a search passes any
+//! number of suspect or declined jobs at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub(super) struct Classes {
     others: BTreeMap<Class, BTreeSet<u64>>,
 }
 
-fn is_open(entry: &Entry) -> bool {
+fn is_ready_without_key(entry: &Entry) -> bool {
     entry.phase == Phase::Ready && entry.job.key.is_none()
 }
 
@@ -42,7 +42,7 @@ fn class_of(entry: &Entry) -> Option<Class> {
 
 impl Classes {
     pub(super) fn insert(&mut self, position: u64, entry: &Entry) {
-        let positions = match (class_of(entry), is_open(entry)) {
+        let positions = match (class_of(entry), is_ready_without_key(entry)) {
             (None, false) => return,
             (None, true) => &mut self.unrestricted,
             (Some(class), false) => self.others.entry(class).or_default(),
@@ -60,7 +60,7 @@ impl Classes {
             return;
         };
         let mut classes = &mut self.others;
-        if is_open(entry) {
+        if is_ready_without_key(entry) {
             self.restricted_weight -= 1 + class.decliners.len();
             classes = &mut self.restricted;
         }

@@ -1,22 +1,24 @@
 //! Jobs that a member cannot take, because of an access rule or its Maximum Packet Size.
 //!
-//! A decline stands until its member reports new subscriptions, new rights or a new connection. The job
-//! waits for the other members meanwhile, offline ones included, and ends once all have declined it.
+//! A decline remains until its member reports new subscriptions, new rights or a new connection.
+//! The job waits for the other members meanwhile, offline ones included, and ends once all have
+//! declined it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use codec::{Qos, Timestamp};
 
-use super::lender::{Lender, Loss, Output, Step};
+use super::lender::{Context, Lender, Loss};
 use super::protocol::{Group, MemberId, Outcome};
-use super::rows::{Death, Phase, Row};
+use super::rows::{Death, Phase};
 
 /// How long a backlog waits for a member that was disconnected while stalled.
-const AWAITED_FOR: Duration = Duration::from_secs(3_600);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// The jobs that a group had when a stalled member was disconnected. They stay even if all other members
-/// decline them. Later jobs do not, because those that no member can take would fill the queue.
+/// The jobs that a group had when a stalled member was disconnected. They stay even if all other
+/// members decline them. Later jobs do not, because those that no member can take would fill the
+/// queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeptBacklog {
     /// The first position that is not kept.
@@ -42,9 +44,9 @@ impl Lender {
         Some(&self.groups.get(group)?.declines)
     }
 
-    /// Makes the groups of a stalled member wait for its return. The broker may have closed its connection, and
-    /// no other member may be able to take some jobs.
-    pub(super) fn await_return(&mut self, id: MemberId, step: &mut Step<'_>) {
+    /// Makes the groups of a stalled member wait for its return. The broker may have closed its
+    /// connection, and no other member may be able to take some jobs.
+    pub(super) fn await_reconnect(&mut self, id: MemberId, context: &mut Context<'_>) {
         let Some(account) = self.accounts.get(&id) else {
             return;
         };
@@ -52,22 +54,23 @@ impl Lender {
         for group in account.member.seats.keys().chain(of_loans) {
             if let Some(state) = self.groups.get_mut(group) {
                 state.declines.kept_backlog = Some(KeptBacklog {
-                    end: step.queues.end(group),
-                    until: step.now.plus(AWAITED_FOR),
+                    end: context.queues.end(group),
+                    until: context.now.plus(RECONNECT_TIMEOUT),
                 });
-                step.out
-                    .push(Output::Changed(Row::Group(Group::clone(group))));
+                context.group_changed(group);
             }
         }
     }
 
-    /// Returns a job that a member has declined. `keep` is how long it stays if all members decline it.
+    /// Returns a job that a member has declined. `keep` is how long it stays if all members decline
+    /// it.
     pub(super) fn decline(
         &mut self,
         group: &Group,
         position: u64,
-        (id, keep): (MemberId, Duration),
-        step: &mut Step<'_>,
+        id: MemberId,
+        keep: Duration,
+        context: &mut Context<'_>,
     ) {
         let Some(entry) = self.entry(group, position) else {
             return;
@@ -78,37 +81,38 @@ impl Lender {
             .filter(|it| position < it.end);
         let kept_until = entry
             .kept_until
-            .max(Some(step.now.plus(keep)))
+            .max(Some(context.now.plus(keep)))
             .max(backlog.map(|it| it.until));
-        let is_kept = kept_until > Some(step.now);
+        let is_kept = kept_until > Some(context.now);
         let mut decliners = entry.decliners.clone();
         decliners.insert(id);
         decliners.retain(|it| self.grant(*it, group).is_some());
         let is_unwanted = self.are_all_members(group, &decliners);
-        self.change_history(id, step.out, |history| history.has_declined = true);
-        self.change_entry(group, position, step, |entry| {
-            (entry.phase, entry.decliners, entry.kept_until) =
-                (Phase::Ready, decliners, kept_until);
+        self.change_history(id, context.out, |history| history.has_declined = true);
+        self.change_entry(group, position, context, |entry| {
+            entry.phase = Phase::Ready;
+            entry.decliners = decliners;
+            entry.kept_until = kept_until;
             if is_unwanted && is_kept {
                 entry.review_at = kept_until;
             }
         });
-        if is_unwanted && !is_kept && !self.is_dead_letter(group, position, step) {
-            self.end_declined(group, position, step);
+        if is_unwanted && !is_kept && !self.is_dead_letter(group, position, context) {
+            self.end_declined(group, position, context);
         }
     }
 
     /// Makes a dead letter of a job that no member takes, or drops the job.
-    pub(super) fn end_declined(&mut self, group: &Group, position: u64, step: &mut Step<'_>) {
+    pub(super) fn end_declined(&mut self, group: &Group, position: u64, context: &mut Context<'_>) {
         if self
             .group(group)
             .is_some_and(|it| it.policy.deliveries_max.is_some())
         {
-            self.change_entry(group, position, step, |it| {
+            self.change_entry(group, position, context, |it| {
                 it.phase = Phase::Dead(Death::Declined)
             });
         } else {
-            self.finish(group, position, Some(Loss::Declined), step);
+            self.remove_job(group, position, Some(Loss::Declined), context);
         }
     }
 
@@ -139,9 +143,9 @@ impl Lender {
         has_member
     }
 
-    /// Follows the departure of a member. If jobs have waited for that member alone, one of the others is
-    /// asked again, and its new declines end them.
-    pub(super) fn review_declines(&mut self, group: &Group, step: &mut Step<'_>) {
+    /// Handles the departure of a member, after which all remaining members may have declined some
+    /// jobs. Offers those jobs to one member again, so that [`Self::decline`] ends them as usual.
+    pub(super) fn review_declines(&mut self, group: &Group, context: &mut Context<'_>) {
         let Some(state) = self.groups.get(group) else {
             return;
         };
@@ -160,16 +164,17 @@ impl Lender {
             .next()
             .or_else(|| state.roster.members().find(is_served));
         if let Some(id) = asked {
-            self.withdraw_declines_in(group, id, step);
+            self.withdraw_declines_in(group, id, context);
         }
     }
 
-    /// Makes all declines of a member void, including those among the outcomes that it is reporting.
+    /// Makes all declines of a member void, including those among the outcomes that it is
+    /// reporting.
     pub(super) fn withdraw_declines(
         &mut self,
         id: MemberId,
         outcomes: &[(u64, Outcome)],
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
         let Some(account) = self.accounts.get(&id) else {
             return;
@@ -190,31 +195,30 @@ impl Lender {
                     groups.insert(Group::clone(group));
                 }
             }
-            self.change_history(id, step.out, |history| history.has_declined = false);
+            self.change_history(id, context.out, |history| history.has_declined = false);
         }
         for group in groups {
-            self.withdraw_declines_in(&group, id, step);
+            self.withdraw_declines_in(&group, id, context);
         }
     }
 
-    fn withdraw_declines_in(&mut self, group: &Group, id: MemberId, step: &mut Step<'_>) {
+    fn withdraw_declines_in(&mut self, group: &Group, id: MemberId, context: &mut Context<'_>) {
         if let Some(state) = self.groups.get_mut(group)
             && state.declines.withdrawn_by.insert(id)
         {
-            step.out
-                .push(Output::Changed(Row::Group(Group::clone(group))));
-            self.wake(group, step);
+            context.group_changed(group);
+            self.wake(group, context);
         }
     }
 
     /// Removes one void decline from a group. Returns `false` if no member has withdrawn any.
     ///
     /// The group lends nothing meanwhile, so new declines cannot keep the removal from ending.
-    pub(super) fn remove_void_decline(
+    pub(super) fn remove_withdrawn_decline(
         &mut self,
         group: &Group,
         examined: &mut u64,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) -> bool {
         let Some(state) = self.groups.get_mut(group) else {
             return false;
@@ -223,13 +227,12 @@ impl Lender {
             return false;
         };
         if let Some(position) = state.entries.classes.declined_by(id, examined) {
-            self.change_entry(group, position, step, |entry| {
+            self.change_entry(group, position, context, |entry| {
                 entry.decliners.remove(&id);
             });
         } else {
             state.declines.withdrawn_by.remove(&id);
-            step.out
-                .push(Output::Changed(Row::Group(Group::clone(group))));
+            context.group_changed(group);
         }
         true
     }

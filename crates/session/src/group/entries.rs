@@ -6,13 +6,14 @@ use codec::Timestamp;
 
 use super::classes::Classes;
 use super::history::History;
-use super::lender::{Extent, Lender, Loss, Output, Step};
+use super::lender::{Context, Extent, Lender, Loss, Output};
 use super::members::Roster;
-use super::owners::{LOOKAHEAD, Owners};
+use super::owners::{Owners, READY_ENTRIES_MAX};
 use super::protocol::{Group, Job, MemberId};
 use super::rows::{Death, Entry, Phase, Row};
 
-/// The weight of the suspect and declined entries beyond which no later job passes them. They are in memory.
+/// The weight of the suspect and declined entries beyond which no later job passes them. They are
+/// in memory.
 const RESTRICTED_WEIGHT_MAX: usize = 65_536;
 
 /// The entries of one group by position. All other fields are derived from them and the roster.
@@ -20,10 +21,10 @@ const RESTRICTED_WEIGHT_MAX: usize = 65_536;
 pub(super) struct Entries {
     all: BTreeMap<u64, Entry>,
     /// The ready entries without a key.
-    open: BTreeSet<u64>,
+    unkeyed: BTreeSet<u64>,
     keyed: Owners,
-    /// From cluster version 9, the declined entries with a key have a lookahead of their own. They may wait for
-    /// an offline member, and must not stop the others.
+    /// From cluster version 9, the declined entries with a key. They may wait for an offline
+    /// member, so they must not count toward the [`READY_ENTRIES_MAX`] of `keyed`.
     declined: Owners,
     pub(super) classes: Classes,
     resting: BTreeSet<u64>,
@@ -51,7 +52,8 @@ fn merged(
     first: impl Iterator<Item = u64>,
     second: impl Iterator<Item = u64>,
 ) -> impl Iterator<Item = u64> {
-    let (mut first, mut second) = (first.peekable(), second.peekable());
+    let mut first = first.peekable();
+    let mut second = second.peekable();
     std::iter::from_fn(move || match (first.peek(), second.peek()) {
         (Some(a), Some(b)) if b < a => second.next(),
         (Some(_), _) => first.next(),
@@ -65,8 +67,15 @@ impl Entry {
     }
 
     fn deadline(&self) -> Option<Timestamp> {
-        let deadlines = self.job.body.expires_at.into_iter().chain(self.review_at);
-        deadlines.min().filter(|_| self.is_waiting())
+        if !self.is_waiting() {
+            return None;
+        }
+        self.job
+            .body
+            .expires_at
+            .into_iter()
+            .chain(self.review_at)
+            .min()
     }
 }
 
@@ -90,7 +99,7 @@ impl Entries {
     }
 
     pub(super) fn ready_len(&self) -> usize {
-        self.open.len() + self.keyed.len() + self.declined.len()
+        self.unkeyed.len() + self.keyed.len() + self.declined.len()
     }
 
     pub(super) fn lent_to(&self, member: MemberId) -> usize {
@@ -99,7 +108,7 @@ impl Entries {
 
     pub(super) fn oldest_waiting(&self) -> Option<u64> {
         let firsts = [
-            self.open.first(),
+            self.unkeyed.first(),
             self.keyed.first(),
             self.declined.first(),
             self.resting.first(),
@@ -120,16 +129,19 @@ impl Entries {
             })
     }
 
-    /// Returns the owners of ready entries that are not parked, if no other member may take any.
-    pub(super) fn sole_takers(&self) -> Option<impl Iterator<Item = MemberId>> {
-        self.open
-            .is_empty()
-            .then(|| self.keyed.takers().chain(self.declined.takers()))
+    /// Returns the unparked members that own a ready entry. Returns `None` if a ready entry has no
+    /// key, because then every member must be considered.
+    pub(super) fn sole_candidates(&self) -> Option<impl Iterator<Item = MemberId>> {
+        if !self.unkeyed.is_empty() {
+            return None;
+        }
+        Some(self.keyed.candidates().chain(self.declined.candidates()))
     }
 
-    /// Returns whether more jobs may leave the queue, because most ready ones are suspect or declined.
+    /// Returns whether more jobs may leave the queue, because most ready ones are suspect or
+    /// declined.
     pub(super) fn may_pass_restricted(&self) -> bool {
-        self.classes.search_len() + self.keyed.len() < LOOKAHEAD
+        self.classes.search_len() + self.keyed.len() < READY_ENTRIES_MAX
             && self.classes.restricted_weight() + 2 * self.declined.len() < RESTRICTED_WEIGHT_MAX
     }
 
@@ -138,7 +150,8 @@ impl Entries {
         self.loans.iter().map(|(id, count)| (*id, *count))
     }
 
-    /// Returns the oldest ready entry that a member may take. Adds those that it passes to `examined`.
+    /// Returns the oldest ready entry that a member may take. Adds those that it passes to
+    /// `examined`.
     pub(super) fn first_for(
         &self,
         member: MemberId,
@@ -147,9 +160,10 @@ impl Entries {
         examined: &mut u64,
     ) -> Option<u64> {
         let admits_suspect = history.admits_suspect();
-        let open = self.classes.first_for(member, admits_suspect, examined);
-        // The later jobs of a key wait with its suspect one, so that they keep their order, but not for a
-        // member that may never acknowledge the suspect job that it has.
+        let unkeyed = self.classes.first_for(member, admits_suspect, examined);
+        // A suspect job that must wait blocks the later jobs of its key, which keeps their order.
+        // The exception is a member that has left a suspect job unacknowledged for long, because
+        // the key could then be blocked indefinitely.
         let mut waiting_keys = BTreeSet::new();
         for position in merged(self.keyed.of(member), self.declined.of(member)) {
             *examined = examined.saturating_add(1);
@@ -161,10 +175,10 @@ impl Entries {
             } else if !waiting_keys.contains(&entry.job.key)
                 && self.is_free_for(member, entry, roster)
             {
-                return Some(open.map_or(position, |open| open.min(position)));
+                return Some(unkeyed.map_or(position, |unkeyed| unkeyed.min(position)));
             }
         }
-        open
+        unkeyed
     }
 
     /// Returns whether a member has not declined an entry, and no other member keeps its key.
@@ -175,7 +189,8 @@ impl Entries {
             && !holders.any(|it| *it != member && roster.keeps_keys(*it))
     }
 
-    /// Like [`Self::first_for`]. The entries that it examines are part of the rules of cluster version 8.
+    /// Like [`Self::first_for`]. The entries that it examines are part of the rules of cluster
+    /// version 8.
     pub(super) fn first_for_version_8(
         &self,
         member: MemberId,
@@ -189,7 +204,7 @@ impl Entries {
         };
         let firsts = [
             self.keyed.of(member).find(&mut is_eligible),
-            self.open.iter().copied().find(is_eligible),
+            self.unkeyed.iter().copied().find(is_eligible),
         ];
         firsts.into_iter().flatten().min()
     }
@@ -200,7 +215,7 @@ impl Entries {
             if moves_keys {
                 owners.reassign(changed, &self.all, roster);
             }
-            owners.index_taker(changed, roster);
+            owners.index_candidate(changed, roster);
         }
     }
 
@@ -217,10 +232,10 @@ impl Entries {
 
     fn insert(&mut self, position: u64, entry: Entry, roster: &Roster, has_current_rules: bool) {
         let is_separate = has_current_rules && !entry.decliners.is_empty();
-        self.account(&entry, true);
+        self.update_totals(&entry, true);
         self.classes.insert(position, &entry);
         match entry.phase {
-            Phase::Ready if entry.job.key.is_none() => self.open.extend([position]),
+            Phase::Ready if entry.job.key.is_none() => self.unkeyed.extend([position]),
             Phase::Ready if is_separate => self.declined.insert(position, &entry, roster),
             Phase::Ready => self.keyed.insert(position, &entry, roster),
             Phase::Resting => self.resting.extend([position]),
@@ -232,17 +247,17 @@ impl Entries {
 
     fn remove(&mut self, position: u64, roster: &Roster) -> Option<Entry> {
         let entry = self.all.remove(&position)?;
-        self.account(&entry, false);
+        self.update_totals(&entry, false);
         self.classes.remove(position, &entry);
         self.keyed.remove(position, &self.all, roster);
         self.declined.remove(position, &self.all, roster);
-        for positions in [&mut self.open, &mut self.resting, &mut self.dead] {
+        for positions in [&mut self.unkeyed, &mut self.resting, &mut self.dead] {
             positions.remove(&position);
         }
         Some(entry)
     }
 
-    fn account(&mut self, entry: &Entry, is_added: bool) {
+    fn update_totals(&mut self, entry: &Entry, is_added: bool) {
         let change = |sum: &mut u64, amount: u64| {
             *sum = if is_added {
                 sum.saturating_add(amount)
@@ -278,11 +293,9 @@ impl Lender {
         let Some(state) = self.groups.get_mut(group) else {
             return;
         };
-        self.timers.extend(
-            entry
-                .deadline()
-                .map(|at| (at, Group::clone(group), position)),
-        );
+        if let Some(at) = entry.deadline() {
+            self.timers.insert((at, Group::clone(group), position));
+        }
         let phase = entry.phase;
         state
             .entries
@@ -293,15 +306,21 @@ impl Lender {
             account
                 .loans
                 .insert(number, (Group::clone(group), position));
-            self.index_seat(member, group);
+            self.index_subscription(member, group);
         }
     }
 
     /// Removes an entry from its group and from all indexes.
-    fn take_entry(&mut self, group: &Group, position: u64, step: &mut Step<'_>) -> Option<Entry> {
+    fn take_entry(
+        &mut self,
+        group: &Group,
+        position: u64,
+        context: &mut Context<'_>,
+    ) -> Option<Entry> {
         let state = self.groups.get_mut(group)?;
         let entry = state.entries.remove(position, &state.roster)?;
-        step.out
+        context
+            .out
             .push(Output::Changed(Row::Entry(Group::clone(group), position)));
         if let Some(at) = entry.deadline() {
             self.timers.remove(&(at, Group::clone(group), position));
@@ -310,7 +329,7 @@ impl Lender {
             && let Some(account) = self.accounts.get_mut(&member)
         {
             account.loans.remove(&number);
-            self.index_seat(member, group);
+            self.index_subscription(member, group);
         }
         Some(entry)
     }
@@ -319,26 +338,28 @@ impl Lender {
         &mut self,
         group: &Group,
         position: u64,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
         change: impl FnOnce(&mut Entry),
     ) {
-        if let Some(mut entry) = self.take_entry(group, position, step) {
+        if let Some(mut entry) = self.take_entry(group, position, context) {
             change(&mut entry);
             self.index_entry(group, position, entry);
         }
     }
 
     /// Removes an entry permanently.
-    pub(super) fn finish(
+    pub(super) fn remove_job(
         &mut self,
         group: &Group,
         position: u64,
         loss: Option<Loss>,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
-        if let Some(entry) = self.take_entry(group, position, step) {
-            step.out.push(Output::Released(entry.job.body.id));
-            step.out.extend(loss.map(Output::Dropped));
+        if let Some(entry) = self.take_entry(group, position, context) {
+            context.out.push(Output::Released(entry.job.body.id));
+            if let Some(loss) = loss {
+                context.out.push(Output::Dropped(loss));
+            }
         }
     }
 }

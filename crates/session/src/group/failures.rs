@@ -1,28 +1,28 @@
 //! Finds the job that crashes members, without pausing a member or another job.
 //!
-//! A crash fails every job in the member's window. A job that has failed repeatedly is *suspect*. A member
-//! has one suspect job at a time, beside any number of others, so that the next crash points to one job.
-//! The limit doubles with each suspect job that the member acknowledges.
+//! A crash fails every job in the member's window. A job that has failed repeatedly is *suspect*. A
+//! member has one suspect job at a time, beside any number of others, so that the next crash points
+//! to one job. The limit doubles with each suspect job that the member acknowledges.
 
 use std::time::Duration;
 
 use super::history::History;
-use super::lender::{Lender, Step};
+use super::lender::{Context, Lender};
 use super::protocol::{Group, MemberId, Outcome};
 use super::rows::{Death, Entry, Phase};
 
 /// A job that has failed this often is suspect.
 const FAILURES_SUSPECT: u32 = 3;
-/// With fewer failures, a job dies only if its member had no other job. One that is not suspect yet may
-/// have caused the failure.
+/// From this many failures on, [`Blame::Likely`] is enough to dead-letter a job. Until then it
+/// takes [`Blame::Clear`], because another job in the member's window may have caused the crash.
 const FAILURES_CERTAIN: u32 = 20;
 /// How long a suspect job counts toward its member's limit. The member may never acknowledge it.
-const COUNTED_FOR: Duration = Duration::from_secs(10);
-/// The rest after a job was blamed for a failure, which doubles with each failure.
-const REST_MIN: Duration = Duration::from_millis(250);
-const REST_MAX: Duration = Duration::from_secs(300);
-/// In a group with a dead-letter topic, the failures end by themselves.
-const REST_MAX_BEFORE_DEATH: Duration = Duration::from_millis(500);
+const SUSPECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The backoff after a job was blamed for a failure, which doubles with each failure.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
+/// The longest backoff in a group with a dead-letter topic, where the retries are limited.
+const DEAD_LETTER_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// How clearly a failure points to a job.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,23 +64,27 @@ impl Lender {
         id: MemberId,
         number: u64,
         is_suspect: bool,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
         if !is_suspect && self.history(id).is_none_or(|it| !it.has_failed) {
             return;
         }
-        self.change_history(id, step.out, |history| {
-            (history.has_failed, history.has_failed_suspect) = (false, false);
+        self.change_history(id, context.out, |history| {
+            history.has_failed = false;
+            history.has_failed_suspect = false;
             if is_suspect {
                 history.suspects.insert(number);
-                history.counted_until = Some(step.now.plus(COUNTED_FOR));
+                history.counted_until = Some(context.now.plus(SUSPECT_TIMEOUT));
             }
         });
     }
 
     /// Returns the blame that a loan would get if it failed now.
     pub(super) fn blame(&self, id: MemberId, number: u64, is_suspect: bool) -> Blame {
-        let Some(account) = self.accounts.get(&id).filter(|_| is_suspect) else {
+        if !is_suspect {
+            return Blame::None;
+        }
+        let Some(account) = self.accounts.get(&id) else {
             return Blame::None;
         };
         if !self.has_current_rules {
@@ -101,14 +105,15 @@ impl Lender {
     pub(super) fn record_outcome(
         &mut self,
         id: MemberId,
-        (number, outcome): (u64, Outcome),
+        number: u64,
+        outcome: Outcome,
         is_suspect: bool,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
         if !is_suspect && outcome != Outcome::Failed {
             return;
         }
-        self.change_suspects(id, step, |history| {
+        self.change_suspects(id, context, |history| {
             history.suspects.remove(&number);
             match outcome {
                 Outcome::Done => {
@@ -126,22 +131,23 @@ impl Lender {
     }
 
     /// Handles the timer of a member that has kept its suspect jobs for long.
-    pub(super) fn stop_counting_suspects(&mut self, id: MemberId, step: &mut Step<'_>) {
-        self.change_suspects(id, step, |history| {
+    pub(super) fn stop_counting_suspects(&mut self, id: MemberId, context: &mut Context<'_>) {
+        self.change_suspects(id, context, |history| {
             history.suspects.clear();
             history.has_kept_suspect = true;
         });
     }
 
-    /// Changes a member's history, and tells its groups if the member may borrow a suspect job again.
+    /// Changes a member's history, and tells its groups if the member may borrow a suspect job
+    /// again.
     fn change_suspects(
         &mut self,
         id: MemberId,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
         change: impl FnOnce(&mut History),
     ) {
         let mut admits_again = false;
-        self.change_history(id, step.out, |history| {
+        self.change_history(id, context.out, |history| {
             let was_at_limit = !history.admits_suspect();
             change(history);
             if history.suspects.is_empty() {
@@ -150,18 +156,25 @@ impl Lender {
             admits_again = was_at_limit && history.admits_suspect();
         });
         if admits_again {
-            self.wake_groups_of(id, step);
+            self.wake_groups_of(id, context);
         }
     }
 
-    /// Counts a failure of a job. Only a job that is blamed rests or dies.
-    pub(super) fn fail(&mut self, group: &Group, position: u64, blame: Blame, step: &mut Step<'_>) {
+    /// Counts a failure of a QoS 1 job. Without blame, the job is ready again immediately.
+    /// Otherwise it backs off, or is dead-lettered if it has used up its deliveries.
+    pub(super) fn fail_job(
+        &mut self,
+        group: &Group,
+        position: u64,
+        blame: Blame,
+        context: &mut Context<'_>,
+    ) {
         let mut deliveries_max = self.group(group).and_then(|it| it.policy.deliveries_max);
-        if blame != Blame::None && self.is_dead_letter(group, position, step) {
+        if blame != Blame::None && self.is_dead_letter(group, position, context) {
             deliveries_max = None;
         }
-        let now = step.now;
-        self.change_entry(group, position, step, |entry| {
+        let now = context.now;
+        self.change_entry(group, position, context, |entry| {
             entry.failures = entry.failures.saturating_add(1);
             let is_certain = blame == Blame::Clear || entry.failures >= FAILURES_CERTAIN;
             if blame == Blame::None {
@@ -171,16 +184,25 @@ impl Lender {
             } else {
                 let factor =
                     2_u32.saturating_pow(entry.failures.saturating_sub(FAILURES_SUSPECT + 1));
-                let max = deliveries_max.map_or(REST_MAX, |_| REST_MAX_BEFORE_DEATH);
-                entry.review_at = Some(now.plus(REST_MIN.saturating_mul(factor).min(max)));
+                let max = if deliveries_max.is_some() {
+                    DEAD_LETTER_BACKOFF_MAX
+                } else {
+                    BACKOFF_MAX
+                };
+                entry.review_at = Some(now.plus(BACKOFF_MIN.saturating_mul(factor).min(max)));
                 entry.phase = Phase::Resting;
             }
         });
     }
 
     /// Returns whether a job is a dead letter, which stays queued however it fails.
-    pub(super) fn is_dead_letter(&self, group: &Group, position: u64, step: &mut Step<'_>) -> bool {
+    pub(super) fn is_dead_letter(
+        &self,
+        group: &Group,
+        position: u64,
+        context: &mut Context<'_>,
+    ) -> bool {
         let entry = self.entry(group, position);
-        self.has_current_rules && entry.is_some_and(|it| step.queues.is_dead_letter(&it.job))
+        self.has_current_rules && entry.is_some_and(|it| context.queues.is_dead_letter(&it.job))
     }
 }

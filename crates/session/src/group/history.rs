@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use codec::Timestamp;
 
 use super::declines::Declines;
-use super::lender::{Lender, Output, Queues, Step};
+use super::lender::{Context, Lender, Output, Queues};
 use super::protocol::{Group, MemberId};
-use super::rows::{Focus, Row};
+use super::rows::{Isolation, Row};
 
 /// A member's recent failures and declines. The lender's owner stores it with the member's row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,8 +20,8 @@ pub struct History {
     pub counted_until: Option<Timestamp>,
     /// Whether that time has passed once since the member's last failure.
     pub has_kept_suspect: bool,
-    /// Whether any job has failed since the member's last loan. The failures of one crash may arrive
-    /// in several reports.
+    /// Whether any job has failed since the member's last loan. The failures of one crash may
+    /// arrive in several reports.
     pub has_failed: bool,
     /// Whether one of those jobs was suspect.
     pub has_failed_suspect: bool,
@@ -30,7 +30,8 @@ pub struct History {
 }
 
 impl Lender {
-    /// Changes from the rules of cluster version 8, with which every lender starts, to the current ones.
+    /// Changes from the rules of cluster version 8, with which every lender starts, to the current
+    /// ones.
     #[doc(hidden)]
     pub fn start_current_rules(
         &mut self,
@@ -38,11 +39,11 @@ impl Lender {
         queues: &mut dyn Queues,
         out: &mut Vec<Output>,
     ) {
-        let step = &mut Step { now, queues, out };
+        let context = &mut Context { now, queues, out };
         self.index_for_current_rules();
         for id in Vec::from_iter(self.accounts.keys().copied()) {
-            self.change_member(id, step, |member| member.focus = Focus::Free);
-            self.wake_groups_of(id, step);
+            self.change_member(id, context, |member| member.focus = Isolation::Free);
+            self.wake_groups_of(id, context);
         }
     }
 
@@ -96,12 +97,12 @@ impl Lender {
         out.push(Output::Changed(Row::Member(id)));
     }
 
-    pub(super) fn wake_groups_of(&mut self, id: MemberId, step: &mut Step<'_>) {
+    pub(super) fn wake_groups_of(&mut self, id: MemberId, context: &mut Context<'_>) {
         let Some(member) = self.member(id) else {
             return;
         };
         for group in Vec::from_iter(member.seats.keys().cloned()) {
-            self.wake(&group, step);
+            self.wake(&group, context);
         }
     }
 }

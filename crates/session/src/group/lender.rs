@@ -15,12 +15,12 @@ pub trait Queues {
     /// Returns whether a group has no queued job.
     fn is_empty(&self, group: &Group) -> bool;
 
-    /// Removes the oldest job of a group, and returns it with its position. Positions increase. The lender
-    /// takes over the reference to its body.
+    /// Removes the oldest job of a group, and returns it with its position. Positions increase. The
+    /// lender takes over the reference to its body.
     fn pop(&mut self, group: &Group) -> Option<(u64, Job)>;
 
-    /// Names the seat that has changed in a member's row, for an owner that stores each seat separately.
-    /// The member is reported as changed too.
+    /// Reports which subscription of a member has changed, for an owner that stores each one
+    /// separately. The member is reported as changed too.
     fn seat_changed(&mut self, _member: MemberId, _group: &Group) {}
 
     /// Returns a position above those of all jobs that a group has had.
@@ -37,7 +37,8 @@ pub trait Queues {
 /// An event that changes a lender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Creates a group, or changes its policy. The default policy ends a group without members or loans.
+    /// Creates a group, or changes its policy. The default policy ends a group without members or
+    /// loans.
     SetPolicy(Group, Policy),
     /// Sets whether all groups are kept, because members may exist that have not reported yet.
     KeepAll(bool),
@@ -53,7 +54,7 @@ pub enum Input {
         group: Group,
         /// The first position that is kept.
         before: u64,
-        /// Why.
+        /// The reason under which the drop is counted.
         loss: Loss,
     },
     /// The dead job at a position has been published to the dead-letter topic.
@@ -115,13 +116,63 @@ pub(super) struct GroupState {
 }
 
 /// The time, queues and outputs of one call.
-pub(super) struct Step<'a> {
+pub(super) struct Context<'a> {
     pub(super) now: Timestamp,
     pub(super) queues: &'a mut dyn Queues,
     pub(super) out: &'a mut Vec<Output>,
 }
 
+impl Context<'_> {
+    /// Tells the owner to store the row of a group again.
+    pub(super) fn group_changed(&mut self, group: &Group) {
+        self.out
+            .push(Output::Changed(Row::Group(Group::clone(group))));
+    }
+}
+
 /// Lends the jobs of all groups. Deterministic: equal lenders and inputs give equal outputs.
+///
+/// A lender does no I/O and reads no clock. Its owner, the state machine of shard 0, stores the
+/// queued jobs ([`Queues`]). The lender tracks each job that has left its queue as an
+/// [`Entry`](super::Entry).
+///
+/// # Inputs
+/// | Source | [`Input`] |
+/// |---|---|
+/// | A publisher | `Queued` |
+/// | A member's borrower | `Report` |
+/// | An operator, or the limits of a queue | `SetPolicy`, `DropOldest` |
+/// | The cluster | `Lost`, `Buried`, `KeepAll` |
+///
+/// # Outputs
+/// | Destination | [`Output`] |
+/// |---|---|
+/// | A member's borrower | `Lend` |
+/// | Storage | `Changed`, `Released`, `Started`, `Ended` |
+/// | Metrics | `Dropped` |
+///
+/// # Calling order
+/// 1. Start with [`Self::default`] or [`Self::restore`].
+/// 2. Pass each event to [`Self::apply`], which marks the groups that may have work as *due*.
+/// 3. Call [`Self::lend`], which runs the timers and serves the due groups within a budget.
+/// 4. Call [`Self::lend`] again at [`Self::next_deadline`], even without an event.
+///
+/// Execute the outputs of each call in order.
+///
+/// # How a failed job returns
+/// 1. A loan fails when its member may have received the job and will not acknowledge it. Either
+///    the borrower reports [`Outcome::Failed`](super::Outcome::Failed), as it does after the grace
+///    period of a disconnected session, or the member ends with the loan open: it reports
+///    [`Status::Ended`](super::Status::Ended), or its node is down ([`Input::Lost`]).
+/// 2. Each case reaches `end_loan` in `lending.rs`. A job that was lent at QoS 2 or 0 must not
+///    reach a second session, and is dropped. A QoS 1 job goes to `fail_job` in `failures.rs`.
+/// 3. `fail_job` counts the failure, and normally makes the job [`Phase::Ready`]. The job does not
+///    reenter the queue: it keeps its position, so [`Self::lend`] offers it before newer jobs.
+/// 4. After three failures, a job is *suspect*. If it fails again as its member's only suspect job,
+///    it backs off in [`Phase::Resting`] until a timer makes it ready.
+/// 5. If such a job has reached [`Policy::deliveries_max`] and is clearly the cause, it becomes
+///    [`Phase::Dead`] instead. The owner finds it with [`Self::dead`], publishes it to the
+///    dead-letter topic, and removes it with [`Input::Buried`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lender {
     keeps_all: bool,
@@ -131,7 +182,7 @@ pub struct Lender {
     pub(super) accounts: BTreeMap<MemberId, Account>,
     /// The groups that may have a job to lend, by [`GroupRow::due`].
     pub(super) due: BTreeMap<u64, Group>,
-    /// The members that have a free window and a parked seat.
+    /// The members that have a free window and a parked subscription.
     pub(super) unparking: BTreeSet<MemberId>,
     /// The waiting entries that expire or are reviewed.
     pub(super) timers: BTreeSet<(Timestamp, Group, u64)>,
@@ -150,9 +201,9 @@ impl Lender {
             ..Self::default()
         };
         for (group, row) in rows.groups {
-            lender
-                .due
-                .extend(row.due.map(|due| (due, Group::clone(&group))));
+            if let Some(due) = row.due {
+                lender.due.insert(due, Group::clone(&group));
+            }
             lender.groups.insert(
                 group,
                 GroupState {
@@ -171,7 +222,9 @@ impl Lender {
             }
             let groups = Vec::from_iter(member.seats.keys().cloned());
             lender.accounts.insert(id, Account::new(member));
-            groups.iter().for_each(|group| lender.index_seat(id, group));
+            for group in &groups {
+                lender.index_subscription(id, group);
+            }
             lender.index_member(id);
         }
         for ((group, position), entry) in rows.entries {
@@ -196,26 +249,28 @@ impl Lender {
         queues: &mut dyn Queues,
         out: &mut Vec<Output>,
     ) {
-        let step = &mut Step { now, queues, out };
+        let context = &mut Context { now, queues, out };
         match input {
-            Input::SetPolicy(group, policy) => self.set_policy(&group, policy, step),
+            Input::SetPolicy(group, policy) => self.set_policy(&group, policy, context),
             Input::KeepAll(keeps_all) => {
                 self.keeps_all = keeps_all;
                 for group in Vec::from_iter(self.groups.keys().cloned()) {
-                    self.end_if_unused(&group, step);
+                    self.end_if_unused(&group, context);
                 }
             }
-            Input::Queued(group) => self.wake(&group, step),
-            Input::Report(member, report) => self.on_report(member, report, step),
-            Input::Lost(member) => self.end_member(member, step),
+            Input::Queued(group) => self.wake(&group, context),
+            Input::Report(member, report) => self.on_report(member, report, context),
+            Input::Lost(member) => self.end_member(member, context),
             Input::DropOldest {
                 group,
                 before,
                 loss,
             } => {
-                if let Some(position) = self.oldest_waiting(&group).filter(|it| *it < before) {
-                    self.finish(&group, position, Some(loss), step);
-                    self.wake(&group, step);
+                if let Some(position) = self.oldest_waiting(&group)
+                    && position < before
+                {
+                    self.remove_job(&group, position, Some(loss), context);
+                    self.wake(&group, context);
                 }
             }
             Input::Buried(group, position) => {
@@ -223,54 +278,49 @@ impl Lender {
                     .entry(&group, position)
                     .is_some_and(|it| matches!(it.phase, Phase::Dead(_)))
                 {
-                    self.finish(&group, position, None, step);
+                    self.remove_job(&group, position, None, context);
                 }
             }
         }
     }
 
-    fn set_policy(&mut self, group: &Group, policy: Policy, step: &mut Step<'_>) {
-        self.start(group, step).row.policy = policy;
-        step.out
-            .push(Output::Changed(Row::Group(Group::clone(group))));
+    fn set_policy(&mut self, group: &Group, policy: Policy, context: &mut Context<'_>) {
+        self.start(group, context).row.policy = policy;
+        context.group_changed(group);
         if policy.deliveries_max.is_none() {
-            // Without a topic for them, they get another chance.
+            // The group has no dead-letter topic now, so its dead jobs are lent again.
             for position in Vec::from_iter(self.dead(group).map(|(position, ..)| position)) {
-                self.change_entry(group, position, step, |entry| entry.phase = Phase::Ready);
+                self.change_entry(group, position, context, |entry| entry.phase = Phase::Ready);
             }
         }
-        self.wake(group, step);
-        self.end_if_unused(group, step);
+        self.wake(group, context);
+        self.end_if_unused(group, context);
     }
 
     /// Returns a group, after creating it if necessary.
-    pub(super) fn start(&mut self, group: &Group, step: &mut Step<'_>) -> &mut GroupState {
+    pub(super) fn start(&mut self, group: &Group, context: &mut Context<'_>) -> &mut GroupState {
         self.groups.entry(Group::clone(group)).or_insert_with(|| {
-            step.out.push(Output::Started(Group::clone(group)));
-            step.out
-                .push(Output::Changed(Row::Group(Group::clone(group))));
+            context.out.push(Output::Started(Group::clone(group)));
+            context.group_changed(group);
             GroupState::default()
         })
     }
 
     /// Ends a group that is not kept, and has neither a member nor a loan.
-    pub(super) fn end_if_unused(&mut self, group: &Group, step: &mut Step<'_>) {
-        let is_unused = |it: &&GroupState| {
-            !self.keeps_all
-                && !it.row.policy.is_kept
-                && it.roster.is_empty()
-                && it.entries.extent().lent == 0
-        };
-        let Some(state) = self.groups.get(group).filter(is_unused) else {
+    pub(super) fn end_if_unused(&mut self, group: &Group, context: &mut Context<'_>) {
+        let Some(state) = self.groups.get(group) else {
             return;
         };
-        for position in Vec::from_iter(state.entries.positions()) {
-            self.finish(group, position, Some(Loss::NoMember), step);
+        let is_kept = self.keeps_all || state.row.policy.is_kept;
+        if is_kept || !state.roster.is_empty() || state.entries.extent().lent > 0 {
+            return;
         }
-        self.set_due(group, false, step);
+        for position in Vec::from_iter(state.entries.positions()) {
+            self.remove_job(group, position, Some(Loss::NoMember), context);
+        }
+        self.set_due(group, false, context);
         self.groups.remove(group);
-        step.out
-            .push(Output::Changed(Row::Group(Group::clone(group))));
-        step.out.push(Output::Ended(Group::clone(group)));
+        context.group_changed(group);
+        context.out.push(Output::Ended(Group::clone(group)));
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use codec::{Qos, Timestamp};
 
-use super::lender::{Lender, Loss, Output, Queues, Step};
-use super::owners::LOOKAHEAD;
+use super::lender::{Context, Lender, Loss, Output, Queues};
+use super::owners::READY_ENTRIES_MAX;
 use super::protocol::{Group, MemberId, Outcome};
-use super::rows::{Entry, Focus, Phase, Row, Seat};
+use super::rows::{Entry, Isolation, MemberSubscription, Phase, Row};
 
 /// A unit of work is one change, or this many entries and members that are only examined.
 const EXAMINED_PER_UNIT: u64 = 16;
@@ -15,7 +15,16 @@ const EXAMINED_PER_UNIT: u64 = 16;
 const CLAIMS_PER_EXAMINED: usize = 8;
 
 /// The most units of work for making room in one group before its limits are applied.
-const UNITS_FOR_ROOM_MAX: u64 = 16;
+const EARLY_LENDING_UNITS_MAX: u64 = 16;
+
+/// The result of a search among the members of a group.
+#[derive(Clone, Copy)]
+enum Choice {
+    /// The member may take the job at this position.
+    Offer(MemberId, u64),
+    /// The member has no credit, so later searches should skip it.
+    Park(MemberId),
+}
 
 impl Entry {
     fn is_expired(&self, now: Timestamp) -> bool {
@@ -24,8 +33,8 @@ impl Entry {
 }
 
 impl Lender {
-    /// Handles the timers and lends jobs, one of each group in turn, until nothing is due or about `budget`
-    /// units of work are spent. Returns the units spent.
+    /// Handles the timers and lends jobs, one of each group in turn, until nothing is due or about
+    /// `budget` units of work are spent. Returns the units spent.
     pub fn lend(
         &mut self,
         now: Timestamp,
@@ -33,18 +42,22 @@ impl Lender {
         queues: &mut dyn Queues,
         out: &mut Vec<Output>,
     ) -> u64 {
-        let (step, mut spent) = (&mut Step { now, queues, out }, 0_u64);
+        let context = &mut Context { now, queues, out };
+        let mut spent = 0_u64;
         while spent < budget {
-            let (mut examined, has_unparked) = (0, self.unpark_one(step));
-            if let Some((_, group, position)) =
-                self.timers.first().filter(|(at, ..)| *at <= now).cloned()
+            let mut examined = 0;
+            let has_unparked = self.unpark_one(context);
+            if let Some((at, group, position)) = self.timers.first()
+                && *at <= now
             {
-                self.review(&group, position, step);
-            } else if let Some(&(_, id)) = self.suspect_timers.first().filter(|(at, _)| *at <= now)
+                let group = Group::clone(group);
+                self.on_entry_timer(&group, *position, context);
+            } else if let Some(&(at, id)) = self.suspect_timers.first()
+                && at <= now
             {
-                self.stop_counting_suspects(id, step);
+                self.stop_counting_suspects(id, context);
             } else if let Some(group) = self.due.values().next().cloned() {
-                examined = self.take_turn(&group, step);
+                examined = self.take_turn(&group, context);
             } else if !has_unparked {
                 break;
             }
@@ -53,8 +66,8 @@ impl Lender {
         spent
     }
 
-    /// Lends a few jobs of one group ahead of its turn, so that jobs for which a window is free do not count
-    /// toward the limits of its queue. Returns the units spent.
+    /// Lends a few jobs of one group ahead of its turn, so that jobs for which a window is free do
+    /// not count toward the limits of its queue. Returns the units spent.
     #[doc(hidden)]
     pub fn lend_from(
         &mut self,
@@ -63,38 +76,43 @@ impl Lender {
         queues: &mut dyn Queues,
         out: &mut Vec<Output>,
     ) -> u64 {
-        let (step, mut spent) = (&mut Step { now, queues, out }, 0_u64);
-        while spent < UNITS_FOR_ROOM_MAX && self.group(group).is_some_and(|it| it.due.is_some()) {
-            spent = spent.saturating_add(1 + self.take_turn(group, step) / EXAMINED_PER_UNIT);
+        let context = &mut Context { now, queues, out };
+        let mut spent = 0_u64;
+        while spent < EARLY_LENDING_UNITS_MAX
+            && self.group(group).is_some_and(|it| it.due.is_some())
+        {
+            spent = spent.saturating_add(1 + self.take_turn(group, context) / EXAMINED_PER_UNIT);
         }
         spent
     }
 
-    /// Serves a group that is due once. Returns the number of entries and members that were examined.
-    fn take_turn(&mut self, group: &Group, step: &mut Step<'_>) -> u64 {
+    /// Serves a group that is due once. Returns the number of entries and members that were
+    /// examined.
+    fn take_turn(&mut self, group: &Group, context: &mut Context<'_>) -> u64 {
         let mut examined = 0;
-        self.set_due(group, false, step);
-        if self.remove_void_decline(group, &mut examined, step)
-            || self.serve(group, &mut examined, step)
+        self.set_due(group, false, context);
+        if self.remove_withdrawn_decline(group, &mut examined, context)
+            || self.serve(group, &mut examined, context)
         {
-            self.wake(group, step);
+            self.wake(group, context);
         }
         examined
     }
 
-    /// Makes a group due if it has a job and a member that may have a free window, or void declines.
-    pub(super) fn wake(&mut self, group: &Group, step: &mut Step<'_>) {
+    /// Makes a group due if it has a job and a member that may have a free window, or void
+    /// declines.
+    pub(super) fn wake(&mut self, group: &Group, context: &mut Context<'_>) {
         let Some(state) = self.groups.get(group).filter(|it| it.row.due.is_none()) else {
             return;
         };
         let may_lend = state.roster.candidates().next().is_some()
-            && (state.entries.ready_len() > 0 || !step.queues.is_empty(group));
+            && (state.entries.ready_len() > 0 || !context.queues.is_empty(group));
         if may_lend || !state.declines.withdrawn_by.is_empty() {
-            self.set_due(group, true, step);
+            self.set_due(group, true, context);
         }
     }
 
-    pub(super) fn set_due(&mut self, group: &Group, is_due: bool, step: &mut Step<'_>) {
+    pub(super) fn set_due(&mut self, group: &Group, is_due: bool, context: &mut Context<'_>) {
         let Some(state) = self.groups.get_mut(group) else {
             return;
         };
@@ -110,28 +128,31 @@ impl Lender {
             state.row.due = Some(place);
             self.due.insert(place, Group::clone(group));
         }
-        step.out
-            .push(Output::Changed(Row::Group(Group::clone(group))));
+        context.group_changed(group);
     }
 
-    /// Lends one job of a group, parks a member, or takes a job from the queue. Returns whether it did any.
-    fn serve(&mut self, group: &Group, examined: &mut u64, step: &mut Step<'_>) -> bool {
+    /// Lends one job of a group, parks a member, or takes a job from the queue. Returns whether it
+    /// did any.
+    fn serve(&mut self, group: &Group, examined: &mut u64, context: &mut Context<'_>) -> bool {
         let Some(state) = self.groups.get(group) else {
             return false;
         };
         let Some(first) = state.roster.candidates().next() else {
             return false;
         };
-        let has_room = state.entries.ready_len() < LOOKAHEAD
+        let may_dequeue = state.entries.ready_len() < READY_ENTRIES_MAX
             || (self.has_current_rules && state.entries.may_pass_restricted());
-        if !self.is_hungry(first) {
-            self.set_parked(first, group, true, step);
+        if !self.has_credit(first) {
+            self.set_parked(first, group, true, context);
             return true;
         }
-        if self.lend_one(group, examined, step) {
+        if self.lend_one(group, examined, context) {
             return true;
         }
-        let Some((position, job)) = has_room.then(|| step.queues.pop(group)).flatten() else {
+        if !may_dequeue {
+            return false;
+        }
+        let Some((position, job)) = context.queues.pop(group) else {
             return false;
         };
         let entry = Entry {
@@ -143,22 +164,23 @@ impl Lender {
             review_at: None,
         };
         self.index_entry(group, position, entry);
-        step.out
+        context
+            .out
             .push(Output::Changed(Row::Entry(Group::clone(group), position)));
-        self.lend_one(group, examined, step);
+        self.lend_one(group, examined, context);
         true
     }
 
-    /// Offers a ready job to the member with the fewest loans that may take one, or parks one that the search
-    /// meets. Returns whether it did either.
-    fn lend_one(&mut self, group: &Group, examined: &mut u64, step: &mut Step<'_>) -> bool {
+    /// Offers a ready job to the member with the fewest loans that may take one, or parks one that
+    /// the search meets. Returns whether it did either.
+    fn lend_one(&mut self, group: &Group, examined: &mut u64, context: &mut Context<'_>) -> bool {
         let Some(state) = self.groups.get(group) else {
             return false;
         };
         let mut examine = |member: MemberId| {
             *examined = examined.saturating_add(1);
-            if !self.is_hungry(member) {
-                return Some((member, None));
+            if !self.has_credit(member) {
+                return Some(Choice::Park(member));
             }
             let position = if self.has_current_rules {
                 let history = self.history(member)?;
@@ -170,25 +192,25 @@ impl Lender {
                     .entries
                     .first_for_version_8(member, &state.roster, examined)?
             };
-            Some((member, Some(position)))
+            Some(Choice::Offer(member, position))
         };
-        let found = match state.entries.sole_takers() {
+        let found = match state.entries.sole_candidates() {
             Some(mut owners) => owners.find_map(&mut examine),
             None => state.roster.candidates().find_map(&mut examine),
         };
-        if let Some((_, Some(position))) = found
+        if let Some(Choice::Offer(_, position)) = found
             && state
                 .entries
                 .get(position)
                 .is_some_and(|it| it.job.key.is_some())
         {
-            // The entry that takes its place needs an owner.
+            // Charge for finding the owner of the next keyed entry, which compares all members.
             let cost = state.roster.active_len() / CLAIMS_PER_EXAMINED;
             *examined = examined.saturating_add(cost.try_into().unwrap_or(u64::MAX));
         }
         match found {
-            Some((member, Some(position))) => self.offer(group, position, member, step),
-            Some((member, None)) => self.set_parked(member, group, true, step),
+            Some(Choice::Offer(member, position)) => self.offer(group, position, member, context),
+            Some(Choice::Park(member)) => self.set_parked(member, group, true, context),
             None => {}
         }
         found.is_some()
@@ -200,20 +222,20 @@ impl Lender {
         group: &Group,
         position: u64,
         id: MemberId,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
         let (Some(entry), Some(account)) = (self.entry(group, position), self.accounts.get(&id))
         else {
             return;
         };
-        if entry.is_expired(step.now) {
-            return self.finish(group, position, Some(Loss::Expired), step);
+        if entry.is_expired(context.now) {
+            return self.remove_job(group, position, Some(Loss::Expired), context);
         }
         let is_suspect = entry.is_suspect();
         let is_lent_alone = is_suspect && !self.has_current_rules;
         if is_lent_alone && !account.loans.is_empty() {
-            return self.change_member(id, step, |it| {
-                it.focus = Focus::Draining(Group::clone(group))
+            return self.change_member(id, context, |it| {
+                it.focus = Isolation::Draining(Group::clone(group))
             });
         }
         let granted = account
@@ -221,52 +243,49 @@ impl Lender {
             .seats
             .get(group)
             .map_or(Qos::AtMostOnce, |it| it.grant.qos);
-        let (number, qos) = (
-            account.member.last.saturating_add(1),
-            entry.job.qos.min(granted),
-        );
+        let number = account.member.last.saturating_add(1);
+        let qos = entry.job.qos.min(granted);
         let focus = if is_lent_alone {
-            Focus::Alone
+            Isolation::Alone
         } else {
-            Focus::Free
+            Isolation::Free
         };
         let turn = self.groups.get_mut(group).map_or(0, |state| {
             state.row.turns = state.row.turns.saturating_add(1);
             state.row.turns
         });
-        step.out
-            .push(Output::Changed(Row::Group(Group::clone(group))));
-        self.change_member(id, step, |it| (it.last, it.focus) = (number, focus));
+        context.group_changed(group);
+        self.change_member(id, context, |it| (it.last, it.focus) = (number, focus));
         if self.has_current_rules {
-            self.record_loan(id, number, is_suspect, step);
+            self.record_loan(id, number, is_suspect, context);
         }
-        self.change_seat(id, group, step, |seat| {
-            Some(Seat {
+        self.change_subscription(id, group, context, |subscription| {
+            Some(MemberSubscription {
                 turn,
                 served: number,
-                ..seat?
+                ..subscription?
             })
         });
-        self.change_entry(group, position, step, |it| {
+        self.change_entry(group, position, context, |it| {
             it.phase = Phase::Lent {
                 member: id,
                 number,
                 qos,
             }
         });
-        step.out.extend(
-            self.loan(group, position)
-                .map(|loan| Output::Lend(id, loan)),
-        );
+        if let Some(loan) = self.loan(group, position) {
+            context.out.push(Output::Lend(id, loan));
+        }
     }
 
-    /// Ends a loan. A job that returns keeps its position.
-    pub(super) fn settle(
+    /// Ends a loan, and removes its job or returns it to the group. A job that returns keeps its
+    /// position, and therefore precedes newer jobs.
+    pub(super) fn end_loan(
         &mut self,
         id: MemberId,
         number: u64,
         outcome: Outcome,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
         let Some((group, position)) = self
             .accounts
@@ -282,39 +301,40 @@ impl Lender {
         let is_suspect = self.entry(&group, position).is_some_and(Entry::is_suspect);
         let blame = self.blame(id, number, is_suspect);
         if self.has_current_rules {
-            self.record_outcome(id, (number, outcome), is_suspect, step);
+            self.record_outcome(id, number, outcome, is_suspect, context);
         }
         match outcome {
-            Outcome::Done => self.finish(&group, position, None, step),
+            Outcome::Done => self.remove_job(&group, position, None, context),
             Outcome::Unsent => {
-                self.change_entry(&group, position, step, |it| it.phase = Phase::Ready)
+                self.change_entry(&group, position, context, |it| it.phase = Phase::Ready)
             }
-            Outcome::Failed if may_repeat => self.fail(&group, position, blame, step),
-            Outcome::Failed => self.finish(&group, position, Some(Loss::SessionEnded), step),
+            Outcome::Failed if may_repeat => self.fail_job(&group, position, blame, context),
+            Outcome::Failed => self.remove_job(&group, position, Some(Loss::SessionEnded), context),
             Outcome::Declined { keep } if self.has_current_rules => {
-                self.decline(&group, position, (id, keep), step)
+                self.decline(&group, position, id, keep, context)
             }
             Outcome::Declined { keep } => {
-                self.decline_for_a_while(&group, position, (id, keep), step)
+                self.decline_version_8(&group, position, id, keep, context)
             }
         }
-        self.wake(&group, step);
-        self.end_if_unused(&group, step);
+        self.wake(&group, context);
+        self.end_if_unused(&group, context);
     }
 
-    /// Handles the timer of a waiting entry.
-    fn review(&mut self, group: &Group, position: u64, step: &mut Step<'_>) {
+    /// Drops a waiting entry that has expired, or ends its backoff and its declines.
+    fn on_entry_timer(&mut self, group: &Group, position: u64, context: &mut Context<'_>) {
         if self
             .entry(group, position)
-            .is_some_and(|it| it.is_expired(step.now))
+            .is_some_and(|it| it.is_expired(context.now))
         {
-            self.finish(group, position, Some(Loss::Expired), step);
+            self.remove_job(group, position, Some(Loss::Expired), context);
         } else {
-            self.change_entry(group, position, step, |entry| {
-                (entry.phase, entry.review_at) = (Phase::Ready, None);
+            self.change_entry(group, position, context, |entry| {
+                entry.phase = Phase::Ready;
+                entry.review_at = None;
                 entry.decliners.clear();
             });
         }
-        self.wake(group, step);
+        self.wake(group, context);
     }
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use codec::ClientId;
 
 use super::history::History;
-use super::lender::{Lender, Output, Step};
+use super::lender::{Context, Lender, Output};
 use super::protocol::{Grant, Group, MemberId, Outcome, Report, Status};
-use super::rows::{Entry, Focus, Member, Row, Seat};
+use super::rows::{Entry, Isolation, Member, MemberSubscription, Row};
 
 /// A member and its loans.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,16 +16,19 @@ pub(super) struct Account {
     pub(super) history: History,
     /// The group and position of each, by number.
     pub(super) loans: BTreeMap<u64, (Group, u64)>,
-    /// The parked seats, by [`Seat::served`].
+    /// The parked subscriptions, by [`MemberSubscription::served`].
     parked: BTreeSet<(u64, Group)>,
 }
 
 impl Account {
     pub(super) fn new(member: Member) -> Self {
-        let parked = member.seats.iter().filter(|(_, seat)| seat.is_parked);
+        let parked = member
+            .seats
+            .iter()
+            .filter(|(_, subscription)| subscription.is_parked);
         Self {
             parked: parked
-                .map(|(group, seat)| (seat.served, Group::clone(group)))
+                .map(|(group, subscription)| (subscription.served, Group::clone(group)))
                 .collect(),
             member,
             history: History::default(),
@@ -33,8 +36,8 @@ impl Account {
         }
     }
 
-    pub(super) fn is_hungry(&self) -> bool {
-        self.member.last < self.member.limit && self.member.focus == Focus::Free
+    pub(super) fn has_credit(&self) -> bool {
+        self.member.last < self.member.limit && self.member.focus == Isolation::Free
     }
 }
 
@@ -44,14 +47,21 @@ struct Active {
     /// The hash of its client ID.
     hash: u64,
     is_stalled: bool,
-    /// Unless it is parked: its loans in this group, and its turn.
-    rank: Option<(usize, u64)>,
+    /// `None` while the member is parked.
+    rank: Option<Rank>,
+}
+
+/// The order in which members are offered jobs: the fewest loans first, then the longest wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    loans: usize,
+    turn: u64,
 }
 
 /// The greatest claim to a key owns it (rendezvous hashing).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Claim {
-    is_fit: bool,
+    is_responsive: bool,
     score: u64,
     pub(super) member: MemberId,
 }
@@ -59,7 +69,7 @@ pub(super) struct Claim {
 impl Active {
     fn claim(&self, member: MemberId, key: u32) -> Claim {
         Claim {
-            is_fit: !self.is_stalled,
+            is_responsive: !self.is_stalled,
             score: mix(self.hash ^ mix(key.into())),
             member,
         }
@@ -72,7 +82,7 @@ pub(super) struct Roster {
     all: BTreeSet<MemberId>,
     active: BTreeMap<MemberId, Active>,
     /// The active members that are not parked, the next one first. Their windows may be full.
-    candidates: BTreeSet<((usize, u64), MemberId)>,
+    candidates: BTreeSet<(Rank, MemberId)>,
 }
 
 /// The finalizer of SplitMix64. The owners of keys depend on it, so it must never change.
@@ -141,10 +151,11 @@ impl Roster {
 
     /// Replaces what is known of a member. Returns whether that changes the owners of keys.
     fn set(&mut self, id: MemberId, is_member: bool, active: Option<Active>) -> bool {
-        match is_member {
-            true => self.all.insert(id),
-            false => self.all.remove(&id),
-        };
+        if is_member {
+            self.all.insert(id);
+        } else {
+            self.all.remove(&id);
+        }
         let before = match active {
             Some(active) => self.active.insert(id, active),
             None => self.active.remove(&id),
@@ -152,59 +163,71 @@ impl Roster {
         if let Some(rank) = before.and_then(|it| it.rank) {
             self.candidates.remove(&(rank, id));
         }
-        self.candidates
-            .extend(active.and_then(|it| Some((it.rank?, id))));
+        if let Some(rank) = active.and_then(|it| it.rank) {
+            self.candidates.insert((rank, id));
+        }
         before.map(|it| it.is_stalled) != active.map(|it| it.is_stalled)
     }
 }
 
 impl Lender {
     /// Brings a group's indexes up to date with a member's row and loans.
-    pub(super) fn index_seat(&mut self, id: MemberId, group: &Group) {
+    pub(super) fn index_subscription(&mut self, id: MemberId, group: &Group) {
         let Some(state) = self.groups.get_mut(group) else {
             return;
         };
-        let seated = self
-            .accounts
-            .get(&id)
-            .and_then(|it| Some((it, it.member.seats.get(group)?)));
-        let active = seated
-            .filter(|(it, seat)| it.member.status.has_connection() && !seat.grant.is_suspended);
-        let active = active.map(|(account, seat)| Active {
-            hash: state
-                .roster
-                .active
-                .get(&id)
-                .map_or_else(|| hash(&account.member.client_id), |it| it.hash),
-            is_stalled: account.member.status == Status::Stalled,
-            rank: (!seat.is_parked).then(|| (state.entries.lent_to(id), seat.turn)),
-        });
-        let moves_keys = state.roster.set(id, seated.is_some(), active);
+        let member = self.accounts.get(&id).map(|it| &it.member);
+        let subscription = member.and_then(|it| it.seats.get(group));
+        let mut active = None;
+        if let Some(member) = member
+            && let Some(subscription) = subscription
+            && member.status.has_connection()
+            && !subscription.grant.is_suspended
+        {
+            let hash = match state.roster.active.get(&id) {
+                Some(known) => known.hash,
+                None => hash(&member.client_id),
+            };
+            let rank = if subscription.is_parked {
+                None
+            } else {
+                Some(Rank {
+                    loans: state.entries.lent_to(id),
+                    turn: subscription.turn,
+                })
+            };
+            active = Some(Active {
+                hash,
+                is_stalled: member.status == Status::Stalled,
+                rank,
+            });
+        }
+        let moves_keys = state.roster.set(id, subscription.is_some(), active);
         state.entries.index_member(id, moves_keys, &state.roster);
     }
 
     /// Returns whether a member may borrow now.
-    pub(super) fn is_hungry(&self, id: MemberId) -> bool {
-        self.accounts.get(&id).is_some_and(Account::is_hungry)
+    pub(super) fn has_credit(&self, id: MemberId) -> bool {
+        self.accounts.get(&id).is_some_and(Account::has_credit)
     }
 
     /// Brings `unparking` up to date with a member.
     pub(super) fn index_member(&mut self, id: MemberId) {
-        match self
-            .accounts
-            .get(&id)
-            .is_some_and(|it| it.is_hungry() && !it.parked.is_empty())
+        if let Some(account) = self.accounts.get(&id)
+            && account.has_credit()
+            && !account.parked.is_empty()
         {
-            true => self.unparking.insert(id),
-            false => self.unparking.remove(&id),
-        };
+            self.unparking.insert(id);
+        } else {
+            self.unparking.remove(&id);
+        }
     }
 
-    /// Changes a member's row, apart from its seats. Only a new status concerns its groups.
+    /// Changes a member's row, apart from its subscriptions. Only a new status concerns its groups.
     pub(super) fn change_member(
         &mut self,
         id: MemberId,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
         change: impl FnOnce(&mut Member),
     ) {
         let Some(account) = self.accounts.get_mut(&id) else {
@@ -212,39 +235,42 @@ impl Lender {
         };
         let before = account.member.status;
         change(&mut account.member);
-        step.out.push(Output::Changed(Row::Member(id)));
-        let seats = (before != account.member.status).then_some(&account.member.seats);
-        for group in Vec::from_iter(seats.into_iter().flat_map(BTreeMap::keys).cloned()) {
-            self.index_seat(id, &group);
-            self.wake(&group, step);
+        context.out.push(Output::Changed(Row::Member(id)));
+        if before != account.member.status {
+            for group in Vec::from_iter(account.member.seats.keys().cloned()) {
+                self.index_subscription(id, &group);
+                self.wake(&group, context);
+            }
         }
         self.index_member(id);
     }
 
-    /// Adds, changes or removes a seat.
-    pub(super) fn change_seat(
+    /// Adds, changes or removes a subscription.
+    pub(super) fn change_subscription(
         &mut self,
         id: MemberId,
         group: &Group,
-        step: &mut Step<'_>,
-        change: impl FnOnce(Option<Seat>) -> Option<Seat>,
+        context: &mut Context<'_>,
+        change: impl FnOnce(Option<MemberSubscription>) -> Option<MemberSubscription>,
     ) {
         let Some(Account { member, parked, .. }) = self.accounts.get_mut(&id) else {
             return;
         };
         let before = member.seats.get(group).copied();
-        if let Some(seat) = before.filter(|it| it.is_parked) {
-            parked.remove(&(seat.served, Group::clone(group)));
+        if let Some(subscription) = before.filter(|it| it.is_parked) {
+            parked.remove(&(subscription.served, Group::clone(group)));
         }
-        if let Some(seat) = change(before) {
-            member.seats.insert(Group::clone(group), seat);
-            parked.extend(seat.is_parked.then(|| (seat.served, Group::clone(group))));
+        if let Some(subscription) = change(before) {
+            member.seats.insert(Group::clone(group), subscription);
+            if subscription.is_parked {
+                parked.insert((subscription.served, Group::clone(group)));
+            }
         } else {
             member.seats.remove(group);
         }
-        step.out.push(Output::Changed(Row::Member(id)));
-        step.queues.seat_changed(id, group);
-        self.index_seat(id, group);
+        context.out.push(Output::Changed(Row::Member(id)));
+        context.queues.seat_changed(id, group);
+        self.index_subscription(id, group);
         self.index_member(id);
     }
 
@@ -253,26 +279,32 @@ impl Lender {
         id: MemberId,
         group: &Group,
         is_parked: bool,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
-        self.change_seat(id, group, step, |seat| Some(Seat { is_parked, ..seat? }));
+        self.change_subscription(id, group, context, |subscription| {
+            Some(MemberSubscription {
+                is_parked,
+                ..subscription?
+            })
+        });
     }
 
-    /// Offers one member with a free window to the group that it has borrowed from least recently. Returns
-    /// whether there is one.
-    pub(super) fn unpark_one(&mut self, step: &mut Step<'_>) -> bool {
+    /// Offers one member with a free window to the group that it has borrowed from least recently.
+    /// Returns whether there is one.
+    pub(super) fn unpark_one(&mut self, context: &mut Context<'_>) -> bool {
         let next = self.unparking.first().and_then(|id| {
             let (_, group) = self.accounts.get(id)?.parked.first()?;
             Some((*id, Group::clone(group)))
         });
         if let Some((id, group)) = &next {
-            self.set_parked(*id, group, false, step);
-            self.wake(group, step);
+            self.set_parked(*id, group, false, context);
+            self.wake(group, context);
         }
         next.is_some()
     }
 
-    pub(super) fn on_report(&mut self, id: MemberId, report: Report, step: &mut Step<'_>) {
+    /// Applies a borrower's report: its subscriptions, then its credit, then its ended loans.
+    pub(super) fn on_report(&mut self, id: MemberId, report: Report, context: &mut Context<'_>) {
         if let Some((client_id, _)) = &report.grants {
             self.accounts.entry(id).or_insert_with(|| {
                 Account::new(Member {
@@ -281,7 +313,7 @@ impl Lender {
                     generation: 0,
                     limit: 0,
                     last: 0,
-                    focus: Focus::Free,
+                    focus: Isolation::Free,
                     seats: BTreeMap::new(),
                 })
             });
@@ -290,39 +322,43 @@ impl Lender {
             return;
         };
         let is_new_generation = report.generation != account.member.generation;
-        let unseen = account
-            .loans
-            .range(report.seen.saturating_add(1)..)
-            .take_while(|_| is_new_generation);
-        let unseen = Vec::from_iter(unseen.map(|(number, _)| (*number, Outcome::Unsent)));
+        let mut unseen = Vec::new();
+        if is_new_generation {
+            // The borrower has rejected every loan after the last one that it accepted.
+            let rejected = account.loans.range(report.seen.saturating_add(1)..);
+            unseen.extend(rejected.map(|(number, _)| (*number, Outcome::Unsent)));
+        }
         let withdraws = self.has_current_rules && report.grants.is_some();
         if self.has_current_rules
             && account.member.status == Status::Stalled
             && !report.status.has_connection()
         {
-            self.await_return(id, step);
+            self.await_reconnect(id, context);
         }
         // Before the grants, so that no decline stays in a group that the member leaves.
         if withdraws {
-            self.withdraw_declines(id, &report.outcomes, step);
+            self.withdraw_declines(id, &report.outcomes, context);
         }
         // Before the outcomes, so that a group that the member has left can end with its last loan.
         for (group, grant) in report.grants.into_iter().flat_map(|(_, it)| it) {
-            self.set_grant(id, &group, grant, step);
+            self.set_grant(id, &group, grant, context);
         }
-        self.change_member(id, step, |member| {
-            (member.generation, member.limit, member.status) =
-                (report.generation, report.limit, report.status);
+        self.change_member(id, context, |member| {
+            member.generation = report.generation;
+            member.limit = report.limit;
+            member.status = report.status;
             if is_new_generation {
                 member.last = report.seen;
             }
         });
         for (number, outcome) in report.outcomes.into_iter().chain(unseen) {
-            self.settle(id, number, outcome, step);
+            self.end_loan(id, number, outcome, context);
         }
         match report.status {
-            Status::Ended => self.end_member(id, step),
-            Status::Connected | Status::Stalled | Status::Offline => self.end_focus(id, step),
+            Status::Ended => self.end_member(id, context),
+            Status::Connected | Status::Stalled | Status::Offline => {
+                self.end_isolation(id, context)
+            }
         }
     }
 
@@ -331,40 +367,43 @@ impl Lender {
         id: MemberId,
         group: &Group,
         grant: Option<Grant>,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
         if grant.is_some() {
-            self.start(group, step);
+            self.start(group, context);
         }
-        self.change_seat(id, group, step, |seat| {
+        self.change_subscription(id, group, context, |subscription| {
             let grant = grant?;
-            let new = Seat {
+            let new = MemberSubscription {
                 grant,
                 turn: 0,
                 served: 0,
                 is_parked: false,
             };
-            Some(seat.map_or(new, |seat| Seat { grant, ..seat }))
+            Some(subscription.map_or(new, |subscription| MemberSubscription {
+                grant,
+                ..subscription
+            }))
         });
         if self.has_current_rules && grant.is_none_or(|it| it.is_suspended) {
-            self.review_declines(group, step);
+            self.review_declines(group, context);
         }
-        self.wake(group, step);
-        self.end_if_unused(group, step);
+        self.wake(group, context);
+        self.end_if_unused(group, context);
     }
 
     /// Removes a member, and fails its loans.
-    pub(super) fn end_member(&mut self, id: MemberId, step: &mut Step<'_>) {
+    pub(super) fn end_member(&mut self, id: MemberId, context: &mut Context<'_>) {
         while let Some(group) = self
             .member(id)
             .and_then(|it| it.seats.keys().next().cloned())
         {
-            self.set_grant(id, &group, None, step);
+            self.set_grant(id, &group, None, context);
         }
         while let Some(&number) = self.accounts.get(&id).and_then(|it| it.loans.keys().next()) {
-            self.settle(id, number, Outcome::Failed, step);
+            self.end_loan(id, number, Outcome::Failed, context);
         }
-        self.change_history(id, step.out, |history| *history = History::default());
+        self.change_history(id, context.out, |history| *history = History::default());
         self.accounts.remove(&id);
     }
 }

@@ -1,7 +1,7 @@
 //! The ready entries of a sticky group, and the members that own their keys.
 //!
-//! Members that leave can return any number of entries, so only the oldest [`LOOKAHEAD`] have an owner.
-//! That bounds the work for a change of the members.
+//! Members that leave can return any number of entries, so only the oldest [`READY_ENTRIES_MAX`]
+//! have an owner. That bounds the work for a change of the members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use super::members::{Claim, Roster};
 use super::protocol::MemberId;
 use super::rows::Entry;
 
-/// The most ready entries among which a group searches, and for which it takes more from its queue. Beyond
-/// it, a slow owner of keys, or the only member that may receive a topic, sets the pace.
-pub(super) const LOOKAHEAD: usize = 1_024;
+/// The most ready entries among which a group searches, and for which it takes more from its queue.
+/// Beyond it, a slow owner of keys, or the only member that may receive a topic, sets the pace.
+pub(super) const READY_ENTRIES_MAX: usize = 1_024;
 
 /// The positions of the ready entries with a key. Derived from those entries and the roster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) struct Owners {
     later: BTreeSet<u64>,
     owned: BTreeSet<(MemberId, u64)>,
     /// The members of `owned` that are not parked.
-    takers: BTreeSet<MemberId>,
+    candidates: BTreeSet<MemberId>,
 }
 
 impl Owners {
@@ -33,8 +33,8 @@ impl Owners {
         self.oldest.keys().next()
     }
 
-    pub(super) fn takers(&self) -> impl Iterator<Item = MemberId> {
-        self.takers.iter().copied()
+    pub(super) fn candidates(&self) -> impl Iterator<Item = MemberId> {
+        self.candidates.iter().copied()
     }
 
     /// Returns the positions that a member owns, ascending.
@@ -44,7 +44,7 @@ impl Owners {
     }
 
     pub(super) fn insert(&mut self, position: u64, entry: &Entry, roster: &Roster) {
-        if self.oldest.len() >= LOOKAHEAD
+        if self.oldest.len() >= READY_ENTRIES_MAX
             && let Some(&last) = self.oldest.keys().next_back()
         {
             self.later.insert(position.max(last));
@@ -72,7 +72,7 @@ impl Owners {
         }
     }
 
-    /// Updates the owners after a member has become more or less fit to own keys.
+    /// Updates the owners after a member has joined, left, stalled or recovered.
     pub(super) fn reassign(
         &mut self,
         changed: MemberId,
@@ -102,12 +102,13 @@ impl Owners {
         }
     }
 
-    /// Brings `takers` up to date with a member.
-    pub(super) fn index_taker(&mut self, member: MemberId, roster: &Roster) {
-        match self.of(member).next().is_some() && roster.is_candidate(member) {
-            true => self.takers.insert(member),
-            false => self.takers.remove(&member),
-        };
+    /// Brings `candidates` up to date with a member.
+    pub(super) fn index_candidate(&mut self, member: MemberId, roster: &Roster) {
+        if self.of(member).next().is_some() && roster.is_candidate(member) {
+            self.candidates.insert(member);
+        } else {
+            self.candidates.remove(&member);
+        }
     }
 
     fn own(&mut self, position: u64, entry: &Entry, roster: &Roster) {
@@ -120,7 +121,7 @@ impl Owners {
         self.oldest.insert(position, (key, claim));
         if let Some(Claim { member, .. }) = claim {
             self.owned.insert((member, position));
-            self.index_taker(member, roster);
+            self.index_candidate(member, roster);
         }
     }
 
@@ -129,7 +130,7 @@ impl Owners {
         let removed = self.oldest.remove(&position);
         if let Some((_, Some(Claim { member, .. }))) = removed {
             self.owned.remove(&(member, position));
-            self.index_taker(member, roster);
+            self.index_candidate(member, roster);
         }
         removed.is_some()
     }

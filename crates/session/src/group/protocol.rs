@@ -17,8 +17,8 @@ pub type Group = Arc<TopicFilter>;
 pub struct MemberId {
     /// The shard of the client.
     pub shard: u16,
-    /// Whether the borrower is in that shard. Otherwise it is a connection, which borrows for a clean
-    /// session, or for the QoS 0 subscriptions of a hosted one.
+    /// Whether the borrower is in that shard. Otherwise it is a connection, which borrows for a
+    /// clean session, or for the QoS 0 subscriptions of a hosted one.
     pub is_hosted: bool,
     /// The epoch of the connection that made the session a member.
     pub epoch: u64,
@@ -76,15 +76,16 @@ impl Loan {
     }
 }
 
-/// Returns the group that a filter names, suspended or not, and the grant for it. `granted` returns the QoS
-/// of a session's subscription.
+/// Returns the group that a filter names, suspended or not, and the grant for it. `granted` returns
+/// the QoS of a session's subscription.
 pub fn grant_of(
     filter: &TopicFilter,
     granted: impl Fn(&TopicFilter) -> Option<Qos>,
 ) -> Option<(Group, Option<Grant>)> {
-    let group = match filter.is_shared() {
-        true => filter.detached(),
-        false => suspended::original(filter)?,
+    let group = if filter.is_shared() {
+        filter.detached()
+    } else {
+        suspended::original(filter)?
     };
     // While the state of a subscription changes, the session has both forms.
     let active = granted(&group).map(|qos| (qos, false));
@@ -98,8 +99,8 @@ pub fn grant_of(
 pub struct Grant {
     /// The granted QoS.
     pub qos: Qos,
-    /// Whether it gets no loans, but keeps its group alive: the ACL rules deny it for now, or another
-    /// borrower serves it.
+    /// Whether it gets no loans, but keeps its group alive: the ACL rules deny it for now, or
+    /// another borrower serves it.
     pub is_suspended: bool,
 }
 
@@ -141,7 +142,7 @@ pub enum Outcome {
 /// The state of a borrower, and what has happened since its previous report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// Increases whenever the loans above `seen` are refused.
+    /// Increases whenever the loans above `seen` are rejected.
     pub generation: u64,
     /// The number of the last loan that was accepted.
     pub seen: u64,
@@ -149,8 +150,9 @@ pub struct Report {
     pub limit: u64,
     /// The member's status.
     pub status: Status,
-    /// The client ID and the shared subscriptions that have changed, if any; `None` for one that has ended.
-    /// The first report has some. Even without subscriptions, this withdraws the member's declines.
+    /// The client ID and the shared subscriptions that have changed, if any; `None` for one that
+    /// has ended. The first report has some. Even without subscriptions, this withdraws the
+    /// member's declines.
     pub grants: Option<(ClientId, BTreeMap<Group, Option<Grant>>)>,
     /// The loans that have ended, by number.
     pub outcomes: Vec<(u64, Outcome)>,

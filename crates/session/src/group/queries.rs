@@ -51,7 +51,7 @@ impl Lender {
     pub fn has_capacity(&self, group: &Group) -> bool {
         self.groups
             .get(group)
-            .is_some_and(|it| it.roster.candidates().any(|id| self.is_hungry(id)))
+            .is_some_and(|it| it.roster.candidates().any(|id| self.has_credit(id)))
     }
 
     /// Returns when [`Self::lend`] has work next; at or before `now` if it has some left.
@@ -78,7 +78,8 @@ impl Lender {
             || state.roster.members().any(is_served)
     }
 
-    /// Returns the members that get loans from a group or still have some, each with the number of its loans.
+    /// Returns the members that get loans from a group or still have some, each with the number of
+    /// its loans.
     #[doc(hidden)]
     #[must_use]
     pub fn borrowers_of(&self, group: &Group) -> BTreeMap<MemberId, usize> {

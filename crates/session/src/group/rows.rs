@@ -59,53 +59,54 @@ pub struct GroupRow {
 /// A session with shared subscriptions or loans.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Selects the keys that it owns.
+    /// The client, whose hash decides which keys of a sticky group the member owns.
     pub client_id: ClientId,
-    /// From its last report.
+    /// Whether the member is connected, as last reported.
     pub status: Status,
-    /// From its last report.
+    /// The borrower's last reported generation. It ignores loans of any other.
     pub generation: u64,
-    /// From its last report.
+    /// The highest loan number for which the borrower has granted credit.
     pub limit: u64,
     /// The number of its last loan.
     pub last: u64,
     /// Whether a suspect job stops other loans.
-    pub focus: Focus,
+    pub focus: Isolation,
     /// Its subscriptions.
-    pub seats: BTreeMap<Group, Seat>,
+    pub seats: BTreeMap<Group, MemberSubscription>,
 }
 
-/// A member's place in one group.
+/// A member's subscription to one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seat {
-    /// Its subscription.
+pub struct MemberSubscription {
+    /// The granted QoS, and whether the subscription is suspended.
     pub grant: Grant,
     /// [`GroupRow::turns`] at its last loan, by which the members of a group rotate.
     pub turn: u64,
     /// The number of that loan, by which the groups of a member rotate.
     pub served: u64,
-    /// Whether the group has found the member without a free window, and skips it until it has one. So the
-    /// window of a member can fill and empty without a visit to each of its groups.
+    /// Whether the group has found the member without a free window, and skips it until it has one.
+    /// So the window of a member can fill and empty without a visit to each of its groups.
     pub is_parked: bool,
 }
 
-/// At cluster version 8, a job that has failed repeatedly is lent alone, so that the next failure is its own.
+/// At cluster version 8, a job that has failed repeatedly is lent alone, so that the next failure
+/// is its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Focus {
+pub enum Isolation {
     /// The member may borrow.
     Free,
-    /// It has reached such a job in this group, and finishes its loans first.
+    /// The member's next job in this group is suspect, so it finishes its other loans first.
     Draining(Group),
-    /// It has such a job.
+    /// The member has a suspect job, and gets no other until that loan ends.
     Alone,
 }
 
 /// A job that has left its queue and is not finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The job.
+    /// The message, with the QoS and flags that it was published with.
     pub job: Job,
-    /// Where it is.
+    /// Whether the job is ready, backing off, lent or dead.
     pub phase: Phase,
     /// The number of deliveries that have ended without an acknowledgement.
     pub failures: u32,
@@ -113,7 +114,7 @@ pub struct Entry {
     pub decliners: BTreeSet<MemberId>,
     /// Until then it is kept even if all members decline it.
     pub kept_until: Option<Timestamp>,
-    /// When its rest ends, or its decliners are asked again.
+    /// When its backoff ends, or its decliners are asked again.
     pub review_at: Option<Timestamp>,
 }
 
@@ -142,6 +143,6 @@ pub enum Phase {
 pub enum Death {
     /// It has reached [`Policy::deliveries_max`].
     Failures,
-    /// No member may receive it, or can.
+    /// Every member has declined it, because of the ACL rules or its Maximum Packet Size.
     Declined,
 }

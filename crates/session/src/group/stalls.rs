@@ -10,7 +10,7 @@ use super::protocol::{Group, MemberId, Status};
 
 /// What the decision needs to know about a group.
 #[derive(Clone, Copy, Default)]
-struct Census {
+struct GroupSummary {
     is_kept: bool,
     /// The members that get loans and are not stalled.
     working: usize,
@@ -21,11 +21,13 @@ struct Census {
 }
 
 impl Lender {
-    /// Returns the stalled members whose disconnect would pass jobs to another member, and end no group that
-    /// has jobs. `has_queue` returns whether a group has queued jobs, and `is_lasting` whether a client's session
-    /// would outlive its connection for long. O(seats and loans).
+    /// Returns the stalled members whose disconnect would pass jobs to another member, and end no
+    /// group that has jobs. `has_queue` returns whether a group has queued jobs, and `is_lasting`
+    /// whether a client's session would outlive its connection for long. O(subscriptions and
+    /// loans).
     ///
-    /// No stalled member counts as keeping a group alive, so any number of them may be disconnected at once.
+    /// No stalled member counts as keeping a group alive, so any number of them may be disconnected
+    /// at once.
     #[doc(hidden)]
     pub fn replaceable_members(
         &self,
@@ -33,10 +35,10 @@ impl Lender {
         is_lasting: impl Fn(&ClientId) -> bool,
     ) -> Vec<MemberId> {
         let mut known = BTreeMap::new();
-        let mut census = |group| {
+        let mut summarize = |group| {
             *known
                 .entry(group)
-                .or_insert_with(|| self.census(group, has_queue(group)))
+                .or_insert_with(|| self.summarize(group, has_queue(group)))
         };
         let mut replaceable = Vec::new();
         for (&id, Account { member, loans, .. }) in &self.accounts {
@@ -45,12 +47,12 @@ impl Lender {
             }
             let passes_job = loans.values().any(|(group, position)| {
                 let is_counted = self.grant(id, group).is_some_and(|it| !it.is_suspended);
-                let Census {
+                let GroupSummary {
                     is_kept,
                     working,
                     stalled,
                     ..
-                } = census(group);
+                } = summarize(group);
                 let may_return = self
                     .loan(group, *position)
                     .is_some_and(|it| it.job.qos == Qos::AtLeastOnce);
@@ -60,8 +62,8 @@ impl Lender {
                 .seats
                 .keys()
                 .chain(loans.values().map(|(group, _)| group));
-            let ends_jobs =
-                !is_lasting(&member.client_id) && groups.any(|group| census(group).needs_stalled);
+            let ends_jobs = !is_lasting(&member.client_id)
+                && groups.any(|group| summarize(group).needs_stalled);
             if passes_job && !ends_jobs {
                 replaceable.push(id);
             }
@@ -69,9 +71,9 @@ impl Lender {
         replaceable
     }
 
-    fn census(&self, group: &Group, has_queue: bool) -> Census {
+    fn summarize(&self, group: &Group, has_queue: bool) -> GroupSummary {
         let Some(state) = self.groups.get(group) else {
-            return Census::default();
+            return GroupSummary::default();
         };
         let is_stalled = |id: &MemberId| {
             self.member(*id)
@@ -80,7 +82,7 @@ impl Lender {
         let (stalled, working): (Vec<_>, Vec<_>) = state.roster.active().partition(is_stalled);
         let is_kept = state.row.policy.is_kept;
         let has_jobs = has_queue || state.entries.positions().next().is_some();
-        Census {
+        GroupSummary {
             is_kept,
             working: working.len(),
             stalled: stalled.len(),
@@ -99,15 +101,20 @@ impl Lender {
         members.any(|it| it.client_id != *client_id)
     }
 
-    /// Returns the stalled members and those with loans, each with the groups of its loans, if they have no
-    /// subscription that gets loans. O(members).
+    /// Returns the members that have no active subscription, but are stalled or still have loans.
+    /// Each comes with the groups of its loans. O(members).
     #[doc(hidden)]
     pub fn departed_members(
         &self,
     ) -> impl Iterator<Item = (MemberId, impl Iterator<Item = &Group>)> {
         let departed = self.accounts.iter().filter(|(_, it)| {
             let is_watched = !it.loans.is_empty() || it.member.status == Status::Stalled;
-            is_watched && it.member.seats.values().all(|seat| seat.grant.is_suspended)
+            is_watched
+                && it
+                    .member
+                    .seats
+                    .values()
+                    .all(|subscription| subscription.grant.is_suspended)
         });
         departed.map(|(id, it)| (*id, it.loans.values().map(|(group, _)| group)))
     }

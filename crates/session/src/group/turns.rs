@@ -1,8 +1,8 @@
 //! Shares a session's window between its own queue and its groups.
 //!
-//! The queue takes each slot of the window as soon as the slot is free, long before a loan could arrive.
-//! Each message that leaves the queue therefore earns a *turn*, with which one loan passes the queue and
-//! takes the next free slot. A client that acknowledges nothing earns none.
+//! The queue takes each slot of the window as soon as the slot is free, long before a loan could
+//! arrive. Each message that leaves the queue therefore earns a *turn*, with which one loan passes
+//! the queue and takes the next free slot. A client that acknowledges nothing earns none.
 
 use crate::{Output, Session};
 

@@ -18,7 +18,8 @@ pub enum Acknowledgement {
     Pubrec(PacketId, ReasonCode),
     /// PUBCOMP: the client has completed a QoS 2 delivery.
     Pubcomp(PacketId),
-    /// The connection does not send a message of a shared subscription, which another member may take.
+    /// The connection does not send a message of a shared subscription, which another member may
+    /// take.
     Decline {
         /// Packet Identifier of the delivery.
         packet_id: PacketId,
@@ -76,7 +77,8 @@ pub struct Live {
     pub delivery: Delivery,
     /// The highest QoS of the matching subscriptions.
     pub granted: Qos,
-    /// It predates the subscriptions of every read with a higher ID.
+    /// The ID of a read of retained messages. The message predates the subscriptions of all later
+    /// reads, so it does not wait for them.
     pub after: u64,
 }
 
@@ -109,7 +111,7 @@ pub enum Input {
     StoredCopy {
         /// The copy to send.
         delivery: Delivery,
-        /// It follows the session's deliveries below this position.
+        /// The copy is sent after the session's deliveries below this position.
         after: u64,
     },
     /// A read has found a retained message, at any QoS.
@@ -145,7 +147,8 @@ pub enum Input {
         from: u64,
         /// Their filters, and whether each has Retain As Published.
         filters: Vec<(TopicFilter, bool)>,
-        /// The subscriptions that were removed after `from` was taken. Their deliveries may be above it.
+        /// The subscriptions that were removed after `from` was taken. Their deliveries may be
+        /// above it.
         ended: Vec<TopicFilter>,
     },
     /// A SUBSCRIBE or UNSUBSCRIBE has taken effect. Apply it before [`Input::Subscribed`].
@@ -227,8 +230,8 @@ pub enum Output {
     Admitted {
         /// The message.
         message: Arc<StoredMessage>,
-        /// For a message from the live plane, [`Live::after`]: the reads up to that one skip this version
-        /// too. The shard decides that for the messages that it has queued.
+        /// For a message from the live plane, [`Live::after`]: the reads up to that one skip this
+        /// version too. The shard decides that for the messages that it has queued.
         after: Option<u64>,
     },
     /// Count a message that the client will not get.

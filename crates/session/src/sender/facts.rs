@@ -8,8 +8,8 @@ use codec::{Timestamp, TopicFilter, TopicName};
 use crate::delivery::{Body, StoredMessage};
 use crate::limits::Lookahead;
 
-/// The bodies, ACL verdicts and state of the replica that a connection supplies. A sender queries them
-/// only when a decision depends on them, because most take a lock or read the disk.
+/// The bodies, ACL verdicts and state of the replica that a connection supplies. A sender queries
+/// them only when a decision depends on them, because most take a lock or read the disk.
 pub trait Facts {
     /// Returns the current bounds, which may shrink when memory is short.
     fn bounds(&self) -> Bounds;
@@ -42,7 +42,7 @@ pub trait Facts {
     /// Returns whether the ACL rules allow the client to receive a topic.
     fn may_receive(&self, topic: &TopicName) -> bool;
 
-    /// Returns whether they allow it to receive any topic.
+    /// Returns whether the ACL rules allow the client to receive any topic.
     fn may_receive_some(&self) -> bool;
 
     /// Returns whether a recent ACL denied a topic.
@@ -66,7 +66,8 @@ pub trait Facts {
     /// Returns the version of a topic's retained message, if it has one.
     fn stored_version(&self, topic: &TopicName) -> Option<u64>;
 
-    /// Returns whether values of this message's topic that must precede it may still get positions.
+    /// Returns whether older values of this message's topic may still be on their way to the
+    /// session's queue, for example in a deferred fan-out. The message must not overtake them.
     fn has_unplaced_values(&self, message: &StoredMessage) -> bool;
 }
 
@@ -82,7 +83,7 @@ pub struct Bounds {
     /// Number and size of the live messages that may wait for the retained messages of new
     /// subscriptions.
     pub early: (usize, usize),
-    /// How long they wait while no retained message is sent.
+    /// How long the `early` messages wait while no retained message is sent.
     pub early_stall: Duration,
     /// PUBACKs within half a second from which a waiting consumer gets a lookahead.
     pub lookahead_acks: usize,

@@ -1,7 +1,7 @@
 //! The exchanges that are open on one connection, and the acknowledgement that each expects.
 //!
-//! Sessions ignore an acknowledgement of the wrong type, which would leave its message in the window
-//! until the connection ends. The type is therefore checked here.
+//! Sessions ignore an acknowledgement of the wrong type, which would leave its message in the
+//! window until the connection ends. The type is therefore checked here.
 
 use std::collections::BTreeMap;
 
@@ -151,7 +151,8 @@ impl InFlight {
 
     /// Makes an exchange wait until the session has recorded its PUBREC.
     pub(super) fn await_release(&mut self, packet_id: PacketId) {
-        let (position, phase) = (None, Phase::Release(1));
+        let position = None;
+        let phase = Phase::Release(1);
         let exchange = self.exchanges.entry(packet_id);
         exchange.or_insert(Exchange { position, phase }).phase = phase;
     }
@@ -172,7 +173,8 @@ impl InFlight {
         if let Some(Exchange { phase, .. }) = self.exchanges.get_mut(&packet_id)
             && let Phase::Release(waiting) = *phase
         {
-            (count, *phase) = (waiting, Phase::Pubcomp);
+            count = waiting;
+            *phase = Phase::Pubcomp;
             if reason_code.is_error() {
                 self.close(packet_id);
             }
@@ -187,7 +189,7 @@ impl InFlight {
     }
 
     /// Marks the QoS 1 messages at the positions that the session no longer has.
-    pub(super) fn void_unless(&mut self, is_kept: impl Fn(u64) -> bool) {
+    pub(super) fn mark_purged_unless(&mut self, is_kept: impl Fn(u64) -> bool) {
         for exchange in self.exchanges.values_mut() {
             if exchange.phase == Phase::Puback && !exchange.position.is_some_and(&is_kept) {
                 exchange.phase = Phase::PubackOfPurged;
@@ -197,12 +199,18 @@ impl InFlight {
 
     /// Returns what was recorded since the last call, if anything.
     pub(super) fn take_unproposed(&mut self) -> Option<Unproposed> {
-        Some(std::mem::take(&mut self.unproposed)).filter(|it| it.count > 0)
+        let unproposed = std::mem::take(&mut self.unproposed);
+        if unproposed.count == 0 {
+            return None;
+        }
+        Some(unproposed)
     }
 
     fn close(&mut self, packet_id: PacketId) {
         let exchange = self.exchanges.remove(&packet_id);
-        self.quota_used -= usize::from(exchange.is_some_and(|it| it.position.is_some()));
+        if exchange.is_some_and(|it| it.position.is_some()) {
+            self.quota_used -= 1;
+        }
     }
 }
 

@@ -1,15 +1,15 @@
 //! Decides how many packet IDs the shard assigns beyond the client's window.
 //!
-//! The shard refills a window only when acknowledgements are committed, so a fast consumer would get
-//! one window per commit. The sender requests a [`Lookahead`](crate::Lookahead) for such a client, and
-//! sends each of those messages when the client has acknowledged another. The session enforces which
-//! deliveries qualify.
+//! The shard refills a window only when acknowledgements are committed, so a fast consumer would
+//! get one window per commit. The sender requests a [`Lookahead`](crate::Lookahead) for such a
+//! client, and sends each of those messages when the client has acknowledged another. The session
+//! enforces which deliveries qualify.
 
 use std::time::Duration;
 
 use codec::Timestamp;
 
-use super::{Bound, Event, Output, Sender, Step};
+use super::{Bound, Context, Event, Output, Sender};
 
 /// The factor by which the lookahead grows whenever the client has used it up.
 const GROWTH: u16 = 4;
@@ -18,8 +18,8 @@ const PERIOD: Duration = Duration::from_millis(500);
 
 /// How fast a client acknowledges, and the lookahead that follows from it.
 #[derive(Debug, Default)]
-pub(super) struct Demand {
-    size: u16,
+pub(super) struct AckRate {
+    lookahead: u16,
     /// PUBACKs since the last review.
     unreviewed: u16,
     /// PUBACKs in the current period.
@@ -27,7 +27,7 @@ pub(super) struct Demand {
     period_ends: Option<Timestamp>,
 }
 
-impl Demand {
+impl AckRate {
     /// Records a PUBACK.
     pub(super) fn acknowledged(&mut self, now: Timestamp) {
         self.roll_period(now);
@@ -37,64 +37,74 @@ impl Demand {
     }
 
     pub(super) fn reset(&mut self) {
-        (self.size, self.recent) = (0, 0);
+        self.lookahead = 0;
+        self.recent = 0;
     }
 
-    pub(super) fn size(&self) -> u16 {
-        self.size
+    pub(super) fn lookahead(&self) -> u16 {
+        self.lookahead
     }
 
     /// Returns when the lookahead of an idle client is given up.
     pub(super) fn review_at(&self) -> Option<Timestamp> {
-        self.period_ends.filter(|_| self.size > 0)
+        if self.lookahead == 0 {
+            return None;
+        }
+        self.period_ends
     }
 
-    /// Starts a new period if the current one has ended, and shrinks what the client has not needed.
+    /// Starts a new period if the current one has ended, and shrinks what the client has not
+    /// needed.
     fn roll_period(&mut self, now: Timestamp) {
         if self.period_ends.is_some_and(|end| end <= now) {
-            if self.recent < self.size.div_ceil(2) {
-                self.size = self.recent;
+            if self.recent < self.lookahead.div_ceil(2) {
+                self.lookahead = self.recent;
             }
             self.recent = 0;
-            self.period_ends = (self.size > 0).then(|| now.plus(PERIOD));
+            self.period_ends = if self.lookahead > 0 {
+                Some(now.plus(PERIOD))
+            } else {
+                None
+            };
         }
     }
 }
 
 impl Sender {
     /// Grows the lookahead if the client waits for the shard, and shrinks it if it is not needed.
-    pub(super) fn review_lookahead(&mut self, step: &mut Step<'_>) {
-        self.demand.roll_period(step.now);
+    pub(super) fn review_lookahead(&mut self, context: &mut Context<'_>) {
+        self.ack_rate.roll_period(context.now);
         if self.withheld_len() > 0 {
-            return self.demand.reset();
+            return self.ack_rate.reset();
         }
-        let Demand {
-            size,
+        let AckRate {
+            lookahead,
             unreviewed,
             recent,
             ..
-        } = self.demand;
+        } = self.ack_rate;
         if unreviewed < self.window || self.in_flight.len() > 0 || !self.queue.is_empty() {
             return;
         }
-        let bounds = step.facts.bounds();
-        let grown = size
+        let bounds = context.facts.bounds();
+        let grown = lookahead
             .max(self.window)
             .saturating_mul(GROWTH)
             .min(bounds.lookahead.messages);
-        if grown <= size || (size == 0 && usize::from(recent) < bounds.lookahead_acks) {
+        if grown <= lookahead || (lookahead == 0 && usize::from(recent) < bounds.lookahead_acks) {
             return;
         }
-        self.demand.unreviewed = 0;
-        // At a window of one, the standard lets a client rely on never getting an earlier message again
-        // (section 4.6).
-        let extent = step.facts.extent(self.assigned);
-        if extent.first_queued < extent.end && self.window > 1 && step.facts.may_look_ahead() {
-            self.demand.size = grown;
-            self.demand
+        self.ack_rate.unreviewed = 0;
+        // At a window of one, the standard lets a client rely on never getting an earlier message
+        // again (section 4.6).
+        let extent = context.facts.extent(self.assigned);
+        if extent.first_queued < extent.end && self.window > 1 && context.facts.may_look_ahead() {
+            self.ack_rate.lookahead = grown;
+            self.ack_rate
                 .period_ends
-                .get_or_insert_with(|| step.now.plus(PERIOD));
-            step.out
+                .get_or_insert_with(|| context.now.plus(PERIOD));
+            context
+                .out
                 .push(Output::Noted(Event::Reached(Bound::LookaheadAcks)));
         }
     }

@@ -4,6 +4,9 @@
 //! stored copies from the replica. Two rules restore their order:
 //! - A retained QoS 0 message is *held* until everything that was queued before it has been sent.
 //! - A QoS 0 value that is older than one already sent is *superseded*, and is dropped.
+//!
+//! The *mark* of a held message is a position in the session's queue. The message is released when
+//! all deliveries below its mark have been sent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
@@ -11,7 +14,7 @@ use std::time::Duration;
 
 use codec::{Timestamp, TopicName};
 
-use super::{Bound, Event, Loss, Output, Step, bytes_of};
+use super::{Bound, Bounds, Context, Event, Loss, Output, bytes_of};
 use crate::delivery::{Body, Delivery, StoredMessage};
 
 /// Held messages of this size are compacted, however few they are.
@@ -22,8 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The recent retained topics of one connection, and its held messages.
 #[derive(Debug, Default)]
 pub(super) struct RetainedOrder {
-    /// By hash, so that the size does not depend on the names. Has the most recently used topics and
-    /// those with held messages.
+    /// By hash, so that the size does not depend on the names. Has the most recently used topics
+    /// and those with held messages.
     topics: BTreeMap<u64, Topic>,
     /// Number of topics that remained after the last eviction.
     kept: usize,
@@ -36,12 +39,15 @@ pub(super) struct RetainedOrder {
     /// For the oldest held messages, the position that the session's deliveries must reach first.
     marks: VecDeque<u64>,
     held_bytes: usize,
-    /// Number and size of the held messages that remained after the last compaction.
-    compacted: (usize, usize),
+    /// Number of held messages that remained after the last compaction.
+    compacted_messages: usize,
+    /// Size of the held messages that remained after the last compaction.
+    compacted_bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Topic {
+    /// The value of [`RetainedOrder::clock`] at the topic's last use.
     used: usize,
     /// The newest version that was sent.
     sent: u64,
@@ -78,11 +84,13 @@ pub(super) fn key(topic: &TopicName) -> u64 {
 }
 
 impl RetainedOrder {
-    pub(super) fn age(&self, topic: &TopicName, version: u64, step: &Step<'_>) -> Age {
+    pub(super) fn age(&self, topic: &TopicName, version: u64, context: &Context<'_>) -> Age {
         match self.topics.get(&key(topic)) {
             Some(known) if known.sent > version => Age::Superseded,
             Some(known) if known.sent == 0 && known.forgotten > version => Age::Unknown,
-            None if self.evicted.get(&step.facts.shard_of(topic)) > Some(&version) => Age::Unknown,
+            None if self.evicted.get(&context.facts.shard_of(topic)) > Some(&version) => {
+                Age::Unknown
+            }
             Some(_) | None => Age::Current,
         }
     }
@@ -96,25 +104,36 @@ impl RetainedOrder {
         found.is_some() && found == message.retained_version
     }
 
-    pub(super) fn record_sent(&mut self, topic: &TopicName, version: u64, step: &mut Step<'_>) {
-        let topic = self.touch(topic, step);
+    pub(super) fn record_sent(
+        &mut self,
+        topic: &TopicName,
+        version: u64,
+        context: &mut Context<'_>,
+    ) {
+        let topic = self.touch(topic, context);
         topic.sent = topic.sent.max(version);
     }
 
-    pub(super) fn record_found(&mut self, topic: &TopicName, version: u64, step: &mut Step<'_>) {
-        self.touch(topic, step).found = Some(version);
+    pub(super) fn record_found(
+        &mut self,
+        topic: &TopicName,
+        version: u64,
+        context: &mut Context<'_>,
+    ) {
+        self.touch(topic, context).found = Some(version);
     }
 
-    fn touch(&mut self, name: &TopicName, step: &mut Step<'_>) -> &mut Topic {
-        let recent = step.facts.bounds().sent_versions;
+    fn touch(&mut self, name: &TopicName, context: &mut Context<'_>) -> &mut Topic {
+        let recent = context.facts.bounds().sent_versions;
         if self.topics.len() >= self.kept.max(recent).saturating_mul(2) {
-            step.out
+            context
+                .out
                 .push(Output::Noted(Event::Reached(Bound::SentVersions)));
             self.evict(self.clock.saturating_sub(recent));
         }
         self.clock = self.clock.saturating_add(1);
         let topic = self.topics.entry(key(name)).or_insert_with(|| {
-            let shard = step.facts.shard_of(name);
+            let shard = context.facts.shard_of(name);
             Topic {
                 shard,
                 forgotten: self.evicted.get(&shard).copied().unwrap_or(0),
@@ -148,29 +167,42 @@ impl RetainedOrder {
     }
 
     /// Holds a QoS 0 delivery. It gets `mark` if all earlier ones have theirs.
-    pub(super) fn hold(&mut self, delivery: Delivery, mark: Option<u64>, step: &mut Step<'_>) {
+    pub(super) fn hold(
+        &mut self,
+        delivery: Delivery,
+        mark: Option<u64>,
+        context: &mut Context<'_>,
+    ) {
         let Body::Here(stored) = &delivery.body else {
             return;
         };
-        let (key, version) = (key(&stored.message.topic), stored.retained_version);
-        let topic = self.touch(&stored.message.topic, step);
+        let key = key(&stored.message.topic);
+        let version = stored.retained_version;
+        let topic = self.touch(&stored.message.topic, context);
         topic.held += 1;
         topic.newest_held = topic.newest_held.max(version.unwrap_or(0));
         self.held_bytes = self.held_bytes.saturating_add(bytes_of(&delivery));
-        self.marks
-            .extend(mark.filter(|_| self.marks.len() == self.held.len()));
+        if let Some(mark) = mark
+            && self.marks.len() == self.held.len()
+        {
+            self.marks.push_back(mark);
+        }
         self.held.push_back(Held {
             key,
             version,
             delivery,
         });
-        let (messages, bytes) = self.compacted;
-        if self.held.len() >= (2 * messages).max(step.facts.bounds().compacted_messages)
-            || self.held_bytes >= bytes.saturating_mul(2).max(COMPACTED_BYTES_MIN)
-        {
-            step.out
+        let messages_max =
+            (2 * self.compacted_messages).max(context.facts.bounds().compacted_messages);
+        let bytes_max = self
+            .compacted_bytes
+            .saturating_mul(2)
+            .max(COMPACTED_BYTES_MIN);
+        if self.held.len() >= messages_max || self.held_bytes >= bytes_max {
+            context
+                .out
                 .push(Output::Noted(Event::Reached(Bound::CompactedMessages)));
-            self.compact(step.out);
+            self.compact(context.out);
         }
     }
 
@@ -187,7 +219,8 @@ impl RetainedOrder {
                 self.held.push_back(held);
             }
         }
-        self.compacted = self.backlog();
+        self.compacted_messages = self.held.len();
+        self.compacted_bytes = self.held_bytes;
     }
 
     /// Gives each held message without a mark the one that `mark` returns, until that is `None`.
@@ -205,7 +238,11 @@ impl RetainedOrder {
     }
 
     pub(super) fn poll_at(&self, now: Timestamp) -> Option<Timestamp> {
-        (self.marks.len() < self.held.len()).then(|| now.plus(POLL_INTERVAL))
+        if self.marks.len() < self.held.len() {
+            Some(now.plus(POLL_INTERVAL))
+        } else {
+            None
+        }
     }
 
     /// Returns the [`key`] of the oldest held message's topic.
@@ -213,14 +250,14 @@ impl RetainedOrder {
         Some(self.held.front()?.key)
     }
 
-    /// Returns the oldest held message if all positions below `first_unsent` suffice for its mark.
+    /// Returns the oldest held message if all deliveries below its mark have been sent.
     pub(super) fn release(&mut self, first_unsent: u64) -> Option<Delivery> {
         self.marks.pop_front_if(|mark| *mark <= first_unsent)?;
         Some(self.pop_oldest()?.delivery)
     }
 
-    /// Returns the oldest held message on the topic of a queued value, if an older value is held. That value
-    /// has waited only because both were stored before it got its mark.
+    /// Returns the oldest held message on the topic of `queued`, if a value older than `queued` is
+    /// held. This happens when `queued` entered the queue before the older value got its mark.
     pub(super) fn release_before(&mut self, queued: &StoredMessage) -> Option<Delivery> {
         let version = queued.retained_version?;
         if !self.holds(&queued.message.topic) {
@@ -238,12 +275,10 @@ impl RetainedOrder {
         Some(held.delivery)
     }
 
-    /// Removes the oldest held message before it is due, if they exceed the bound. Also returns whether
-    /// a newer value of its topic is held.
-    pub(super) fn release_excess(
-        &mut self,
-        (messages, bytes): (usize, usize),
-    ) -> Option<(Delivery, bool)> {
+    /// Removes the oldest held message before it is due, if they exceed the bound. Also returns
+    /// whether a newer value of its topic is held.
+    pub(super) fn release_excess(&mut self, bounds: &Bounds) -> Option<(Delivery, bool)> {
+        let (messages, bytes) = bounds.held;
         if self.held.len() <= messages && self.held_bytes <= bytes {
             return None;
         }
@@ -261,8 +296,8 @@ impl RetainedOrder {
     fn pop_oldest(&mut self) -> Option<Held> {
         let held = self.held.pop_front()?;
         self.forget(&held);
-        let (messages, bytes) = self.compacted;
-        self.compacted = (messages.min(self.held.len()), bytes.min(self.held_bytes));
+        self.compacted_messages = self.compacted_messages.min(self.held.len());
+        self.compacted_bytes = self.compacted_bytes.min(self.held_bytes);
         if self.held.is_empty() {
             // The connection may go idle.
             self.held.shrink_to(4);

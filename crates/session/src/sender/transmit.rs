@@ -7,47 +7,67 @@ use codec::{PacketId, TopicName};
 
 use super::order::key;
 use super::{
-    Acknowledgement, Assigned, Event, Loss, Output, Sender, Standing, Step, Transmission, bytes_of,
+    Acknowledgement, Assigned, Context, Disposition, Event, Loss, Output, Sender, Transmission,
+    bytes_of,
 };
 use crate::delivery::{Delivery, StoredMessage};
 
+/// A dropped delivery. Later ones on its topic wait until the shard has recorded the drop.
+#[derive(Debug)]
+pub(super) struct PendingDrop {
+    proof: DropProof,
+    /// The [`key`] of its topic.
+    topic: u64,
+}
+
 /// What shows that the shard has recorded a drop.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum DropProof {
+enum DropProof {
     /// The session no longer has this position.
     Gone(u64),
-    /// The session asks for the PUBREL of a QoS 2 exchange that an earlier connection may have started.
+    /// The session asks for the PUBREL of a QoS 2 exchange that an earlier connection may have
+    /// started.
     Released(PacketId),
 }
 
 impl Sender {
     /// Sends what is due, until about `bytes` have been sent.
-    pub(super) fn send(&mut self, mut bytes: usize, step: &mut Step<'_>) {
-        self.mark_held(step);
-        let before = step.out.len();
+    pub(super) fn send(&mut self, mut bytes: usize, context: &mut Context<'_>) {
+        self.mark_held(context);
+        let before = context.out.len();
         while bytes > 0 {
-            let first_unsent = self.has_marks().then(|| match self.queue.front() {
-                Some(next) => next.position,
-                None => step.facts.extent(self.assigned).first_unassigned,
-            });
-            if let Some(held) = first_unsent.and_then(|first| self.release_held(first)) {
-                bytes = bytes.saturating_sub(bytes_of(&held));
-                self.send_at_most_once(held, step);
-            } else if !first_unsent.is_some_and(|first| self.finish_replays(first, step)) {
-                let Some(next) = self.pop_sendable() else {
-                    return;
+            if self.has_marks() {
+                let first_unsent = match self.queue.front() {
+                    Some(next) => next.position,
+                    None => context.facts.extent(self.assigned).first_unassigned,
                 };
-                let size = bytes_of(&next.delivery);
-                if let Some(waiting) = self.send_assigned(next, step) {
-                    return self.queue.push_front(waiting);
+                if let Some(held) = self.release_held(first_unsent) {
+                    bytes = bytes.saturating_sub(bytes_of(&held));
+                    self.send_at_most_once(held, context);
+                    continue;
                 }
-                // The caller stops at a call without outputs, and parking has none.
-                bytes = bytes.saturating_sub(if step.out.len() > before { size } else { 0 });
+                if self.finish_replays(first_unsent, context) {
+                    continue;
+                }
+            }
+            let Some(next) = self.pop_sendable() else {
+                return;
+            };
+            let size = bytes_of(&next.delivery);
+            if let Some(waiting) = self.send_assigned(next, context) {
+                self.queue.push_front(waiting);
+                return;
+            }
+            // The caller takes a call without outputs to mean that nothing is left. Postponing has
+            // no output, so it must not use up the capacity on its own.
+            if context.out.len() > before {
+                bytes = bytes.saturating_sub(size);
             }
         }
     }
 
-    /// Returns the oldest held QoS 0 message, if the deliveries that must precede it have been sent.
+    /// Returns the oldest held QoS 0 message, if the deliveries that must precede it have been
+    /// sent.
     fn release_held(&mut self, first_unsent: u64) -> Option<Delivery> {
         let order = self.order.as_mut()?;
         let topic = order.oldest_held_topic()?;
@@ -64,7 +84,8 @@ impl Sender {
     fn pop_sendable(&mut self) -> Option<Assigned> {
         let in_flight = &self.in_flight;
         let has_quota = in_flight.quota_used() < usize::from(self.window);
-        // The session may reuse the packet ID of a purged message before the client acknowledges it.
+        // The session may reuse the packet ID of a purged message before the client acknowledges
+        // it.
         (self.queue).pop_front_if(|next| has_quota && !in_flight.contains(next.packet_id))
     }
 
@@ -79,12 +100,12 @@ impl Sender {
         &mut self,
         next: Assigned,
         message: Arc<StoredMessage>,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
-        let (may_be_live, transmission) =
-            (self.may_be_live(&next), self.transmission(next.position));
+        let may_be_live = self.may_be_live(&next);
+        let transmission = self.transmission(next.position);
         if may_be_live && message.retained_version.is_some() {
-            step.out.push(Output::Admitted {
+            context.out.push(Output::Admitted {
                 message: Arc::clone(&message),
                 after: None,
             });
@@ -94,9 +115,9 @@ impl Sender {
             may_be_live.then_some(next.position),
             &next.delivery,
             &message,
-            step,
+            context,
         );
-        step.out.push(Output::Publish {
+        context.out.push(Output::Publish {
             packet_id: Some(next.packet_id),
             delivery: next.delivery,
             message,
@@ -104,85 +125,86 @@ impl Sender {
         });
     }
 
-    /// Returns the delivery if it must wait at the head of the queue.
-    fn send_assigned(&mut self, next: Assigned, step: &mut Step<'_>) -> Option<Assigned> {
-        let message = step.facts.message(&next.delivery.body);
-        if message.is_none() && step.facts.has_read_error() {
+    /// Sends, sets aside or drops a delivery. Returns it if it must wait at the head of the queue.
+    fn send_assigned(&mut self, next: Assigned, context: &mut Context<'_>) -> Option<Assigned> {
+        let message = context.facts.message(&next.delivery.body);
+        if message.is_none() && context.facts.has_read_error() {
             // The session still has the message, so no later one may pass it (G4).
             return Some(next);
         }
-        // A newer QoS 0 value does not wait for a purged one, whose removal the sender learns of later.
-        let is_void = |it: &Arc<StoredMessage>| {
-            self.is_hosted && self.is_superseded(it, step) && is_gone(next.position, step)
+        // The sender learns of a purge late, so a newer QoS 0 value may already have been sent.
+        let is_purged = |it: &Arc<StoredMessage>| {
+            self.is_hosted && self.is_superseded(it, context) && is_gone(next.position, context)
         };
-        let Some(message) = message.filter(|it| !is_void(it)) else {
+        let Some(message) = message.filter(|it| !is_purged(it)) else {
             // It was purged, or the session has ended.
-            step.out.push(Output::Noted(Event::BodyMissing));
+            context.out.push(Output::Noted(Event::BodyMissing));
             return None;
         };
-        let (topic, transmission) = (&message.message.topic, self.transmission(next.position));
+        let topic = &message.message.topic;
+        let transmission = self.transmission(next.position);
         let is_first = transmission == Transmission::First;
         // An earlier connection is assumed to have sent it [MQTT-4.4.0-1], unless it was denied.
-        let is_expired = (message.expires_at).is_some_and(|at| at <= step.facts.session_time())
-            && (is_first || step.facts.was_denied(topic));
-        let standing = if is_expired {
-            Standing::Dropped(Some(Loss::Expired))
-        } else if !step.facts.may_receive(topic) {
-            if transmission.may_decline(&next.delivery) && step.facts.is_lending() {
-                self.decline(&next, topic, step);
+        let is_expired = (message.expires_at).is_some_and(|at| at <= context.facts.session_time())
+            && (is_first || context.facts.was_denied(topic));
+        let disposition = if is_expired {
+            Disposition::Dropped(Loss::Expired)
+        } else if !context.facts.may_receive(topic) {
+            if transmission.may_decline(&next.delivery) && context.facts.is_lending() {
+                self.decline(&next, topic, context);
             } else {
-                self.deny(next, topic, step);
+                self.withhold_or_drop(next, topic, context);
             }
             return None;
         } else if self.may_be_live(&next) {
-            self.standing_of_assigned(&next, &message, step)
+            self.disposition_of_assigned(&next, &message, context)
         } else {
-            Standing::Current
+            Disposition::Send
         };
-        match standing {
-            Standing::Dropped(loss) => self.discard(&next, topic, loss, step),
-            Standing::Early => self.park(next, topic, &standing, step),
-            Standing::Current if self.follows_parked(&next, &message, step) => {
-                self.park(next, topic, &standing, step);
+        match disposition {
+            Disposition::Dropped(loss) => self.discard(&next, topic, Some(loss), context),
+            Disposition::Duplicate => self.discard(&next, topic, None, context),
+            Disposition::Early => self.postpone(next, topic, &disposition, context),
+            Disposition::Send if self.follows_postponed(&next, &message, context) => {
+                self.postpone(next, topic, &disposition, context);
             }
-            Standing::Undecided => {
+            Disposition::Undecided => {
                 self.await_barrier();
                 return Some(next);
             }
-            Standing::Current if self.follows_drop(topic, step) => {
-                self.drop_expired(step);
+            Disposition::Send if self.follows_drop(topic, context) => {
+                self.drop_expired(context);
                 return Some(next);
             }
-            Standing::Current => {
-                if let Some(older) = self
-                    .order
-                    .as_mut()
-                    .and_then(|it| it.release_before(&message))
+            Disposition::Send => {
+                if let Some(order) = &mut self.order
+                    && let Some(older) = order.release_before(&message)
                 {
-                    self.send_at_most_once(older, step);
+                    self.send_at_most_once(older, context);
                     return Some(next);
                 }
-                self.publish_assigned(next, message, step);
+                self.publish_assigned(next, message, context);
             }
         }
         None
     }
 
     /// Returns a denied message to its group, which keeps it for as long as it would be withheld.
-    fn decline(&mut self, assigned: &Assigned, topic: &TopicName, step: &mut Step<'_>) {
-        let terms = step.facts.withholding(topic).filter(|it| !it.is_assumed);
-        let keep_s = terms.map_or(0, |it| it.until.since(step.now).as_secs());
+    fn decline(&mut self, assigned: &Assigned, topic: &TopicName, context: &mut Context<'_>) {
+        let terms = context.facts.withholding(topic).filter(|it| !it.is_assumed);
+        let keep_s = terms.map_or(0, |it| it.until.since(context.now).as_secs());
         let decline = Acknowledgement::Decline {
             packet_id: assigned.packet_id,
             qos: assigned.delivery.qos,
             keep_s: keep_s.try_into().unwrap_or(u32::MAX),
         };
-        self.in_flight.record(decline, step.out);
+        self.in_flight.record(decline, context.out);
     }
 
     /// Drops the expired messages anywhere in the queue, so that one commit records them all.
-    fn drop_expired(&mut self, step: &mut Step<'_>) {
-        let (now, resumed) = (step.facts.session_time(), self.resumed);
+    fn drop_expired(&mut self, context: &mut Context<'_>) {
+        let now = context.facts.session_time();
+        let resumed = self.resumed;
         let is_expired = |it: &Assigned| it.position > resumed && it.delivery.body.is_expired(now);
         if !self.queue.iter().any(is_expired) {
             return;
@@ -190,18 +212,19 @@ impl Sender {
         for assigned in mem::take(&mut self.queue) {
             if !is_expired(&assigned) {
                 self.queue.push_back(assigned);
-            } else if let Some(it) = step.facts.message(&assigned.delivery.body) {
-                self.discard(&assigned, &it.message.topic, Some(Loss::Expired), step);
-            } else if step.facts.has_read_error() {
+            } else if let Some(it) = context.facts.message(&assigned.delivery.body) {
+                self.discard(&assigned, &it.message.topic, Some(Loss::Expired), context);
+            } else if context.facts.has_read_error() {
                 self.queue.push_back(assigned);
             }
         }
     }
 
     fn transmission(&self, position: u64) -> Transmission {
-        match position <= self.resumed {
-            true => Transmission::Repeated,
-            false => Transmission::First,
+        if position <= self.resumed {
+            Transmission::Repeated
+        } else {
+            Transmission::First
         }
     }
 
@@ -211,36 +234,45 @@ impl Sender {
         assigned: &Assigned,
         topic: &TopicName,
         loss: Option<Loss>,
-        step: &mut Step<'_>,
+        context: &mut Context<'_>,
     ) {
-        step.out.extend(loss.map(Output::Dropped));
-        let (qos, transmission) = (assigned.delivery.qos, self.transmission(assigned.position));
+        if let Some(loss) = loss {
+            context.out.push(Output::Dropped(loss));
+        }
+        let qos = assigned.delivery.qos;
+        let transmission = self.transmission(assigned.position);
         self.in_flight
-            .discard(assigned.packet_id, qos, transmission, step.out);
+            .discard(assigned.packet_id, qos, transmission, context.out);
         if self.is_hosted {
-            let proof = match self.in_flight.awaits_release(assigned.packet_id) {
-                true => DropProof::Released(assigned.packet_id),
-                false => DropProof::Gone(assigned.position),
+            let proof = if self.in_flight.awaits_release(assigned.packet_id) {
+                DropProof::Released(assigned.packet_id)
+            } else {
+                DropProof::Gone(assigned.position)
             };
-            self.dropped.push_back((proof, key(topic)));
+            self.dropped.push_back(PendingDrop {
+                proof,
+                topic: key(topic),
+            });
         }
     }
 
-    fn follows_drop(&mut self, topic: &TopicName, step: &Step<'_>) -> bool {
+    /// Returns whether the shard has yet to record the drop of an earlier delivery on a topic.
+    fn follows_drop(&mut self, topic: &TopicName, context: &Context<'_>) -> bool {
         if self.dropped.is_empty() {
             return false;
         }
         let key = key(topic);
-        let is_on_topic = |sender: &Self| sender.dropped.iter().any(|(_, dropped)| *dropped == key);
-        is_on_topic(self) && {
-            self.forget_recorded_drops(step);
-            is_on_topic(self)
+        let is_on_topic = |sender: &Self| sender.dropped.iter().any(|it| it.topic == key);
+        if !is_on_topic(self) {
+            return false;
         }
+        self.forget_recorded_drops(context);
+        is_on_topic(self)
     }
 
-    pub(super) fn forget_recorded_drops(&mut self, step: &Step<'_>) {
-        let is_recorded = |(proof, _): &mut (DropProof, u64)| match *proof {
-            DropProof::Gone(at) => is_gone(at, step),
+    pub(super) fn forget_recorded_drops(&mut self, context: &Context<'_>) {
+        let is_recorded = |pending: &mut PendingDrop| match pending.proof {
+            DropProof::Gone(at) => is_gone(at, context),
             DropProof::Released(packet_id) => !self.in_flight.awaits_release(packet_id),
         };
         while self.dropped.pop_front_if(is_recorded).is_some() {}
@@ -249,8 +281,9 @@ impl Sender {
 }
 
 /// Returns whether the session no longer has the delivery at a position.
-fn is_gone(position: u64, step: &Step<'_>) -> bool {
-    step.facts
+fn is_gone(position: u64, context: &Context<'_>) -> bool {
+    context
+        .facts
         .extent(position.saturating_sub(1))
         .first_unassigned
         != position

@@ -1,12 +1,13 @@
 //! Withholds the backlog of a persistent session that an ACL change has denied, so that undoing the
 //! change in time restores it.
 //!
-//! A withheld message stays in flight in its shard, and is neither sent nor acknowledged. It therefore
-//! survives a reconnect or a failover, after which the next connection withholds it again.
+//! A withheld message stays in flight in its shard, and is neither sent nor acknowledged. It
+//! therefore survives a reconnect or a failover, after which the next connection withholds it
+//! again.
 //!
-//! After a restart, a node cannot tell a backlog that was just denied from one that was never allowed.
-//! It *assumes* a change only while this costs nothing: no allowed message waits behind the backlog,
-//! and no new message fills the queue.
+//! After a restart, a node cannot tell a backlog that was just denied from one that was never
+//! allowed. It *assumes* a change only while this costs nothing: no allowed message waits behind
+//! the backlog, and no new message fills the queue.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,16 +15,17 @@ use std::time::Duration;
 
 use codec::{PacketId, Timestamp, TopicName};
 
-use super::{Assigned, Event, Loss, Output, Sender, Step, Withholding};
+use super::{Assigned, Context, Event, Loss, Output, Sender, Withholding};
 
-/// How often the session's queue is checked for new messages, which do not wake a blocked connection.
+/// How often the session's queue is checked for new messages, which do not wake a blocked
+/// connection.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a connection whose backlog may be withheld.
 #[derive(Debug, Default)]
 pub(super) struct Withheld {
-    /// Deliveries before this position were queued before the client's rights last changed, or before
-    /// it connected.
+    /// Deliveries before this position were queued before the client's rights last changed, or
+    /// before it connected.
     backlog_end: u64,
     messages: BTreeMap<PacketId, Message>,
     /// The end of the grace period of each of `messages`.
@@ -96,41 +98,50 @@ impl Withheld {
 }
 
 impl Sender {
-    /// Restores the messages that are allowed again. If the change `may_withhold`, everything that the
-    /// session has now is its backlog.
-    pub(super) fn on_rights_changed(&mut self, may_withhold: bool, step: &mut Step<'_>) {
+    /// Restores the messages that are allowed again. If the change `may_withhold`, everything that
+    /// the session has now is its backlog.
+    pub(super) fn on_rights_changed(&mut self, may_withhold: bool, context: &mut Context<'_>) {
         if may_withhold && self.is_hosted {
             self.withheld.get_or_insert_default().backlog_end =
-                step.facts.extent(self.assigned).end;
+                context.facts.extent(self.assigned).end;
         }
         let Some(withheld) = &mut self.withheld else {
             return;
         };
         withheld.search = Search::default();
-        let allowed = withheld.take(|it| step.facts.may_receive(&it.topic), usize::MAX);
-        step.out
+        let allowed = withheld.take(|it| context.facts.may_receive(&it.topic), usize::MAX);
+        context
+            .out
             .extend(allowed.iter().map(|_| Output::Noted(Event::Restored)));
         self.requeue(allowed.into_iter().map(|it| it.assigned));
     }
 
     /// Withholds or drops a delivery that the client may not receive.
-    pub(super) fn deny(&mut self, mut assigned: Assigned, topic: &TopicName, step: &mut Step<'_>) {
-        let (position, extra_window) = (assigned.position, usize::from(self.widening.0));
-        let withheld = self
-            .withheld
-            .as_deref_mut()
-            .filter(|it| position < it.backlog_end);
-        let kept = withheld.and_then(|withheld| {
-            let terms = step.facts.withholding(topic)?;
-            let blocks = position < withheld.search.found && withheld.len() >= extra_window;
-            (!terms.is_assumed || !blocks).then_some((withheld, terms))
-        });
+    pub(super) fn withhold_or_drop(
+        &mut self,
+        mut assigned: Assigned,
+        topic: &TopicName,
+        context: &mut Context<'_>,
+    ) {
+        let position = assigned.position;
+        let extra_window = usize::from(self.widening.extra_window);
         let topic = topic.detached();
-        let Some((withheld, terms)) = kept else {
-            return self.drop_denied(&assigned, &topic, step);
+        let withheld = match &mut self.withheld {
+            Some(withheld) if position < withheld.backlog_end => withheld,
+            Some(_) | None => return self.drop_denied(&assigned, &topic, context),
         };
+        let Some(terms) = context.facts.withholding(&topic) else {
+            return self.drop_denied(&assigned, &topic, context);
+        };
+        let blocks_later_message =
+            position < withheld.search.found && withheld.len() >= extra_window;
+        if terms.is_assumed && blocks_later_message {
+            return self.drop_denied(&assigned, &topic, context);
+        }
         let is_first = withheld.messages.is_empty();
-        step.out.push(Output::Noted(Event::Withheld { is_first }));
+        context
+            .out
+            .push(Output::Noted(Event::Withheld { is_first }));
         assigned.delivery.body.unload();
         withheld.assumed += usize::from(terms.is_assumed);
         withheld.deadlines.insert((terms.until, assigned.packet_id));
@@ -144,48 +155,55 @@ impl Sender {
         );
     }
 
-    fn drop_denied(&mut self, assigned: &Assigned, topic: &TopicName, step: &mut Step<'_>) {
-        self.discard(assigned, topic, Some(Loss::Denied(topic.clone())), step);
+    fn drop_denied(&mut self, assigned: &Assigned, topic: &TopicName, context: &mut Context<'_>) {
+        self.discard(assigned, topic, Some(Loss::Denied(topic.clone())), context);
     }
 
     /// Drops the messages whose grace period has ended.
-    pub(super) fn drop_overdue(&mut self, step: &mut Step<'_>) {
+    pub(super) fn drop_overdue(&mut self, context: &mut Context<'_>) {
         while let Some(message) = self
             .withheld
             .as_mut()
-            .and_then(|it| it.take_overdue(step.now))
+            .and_then(|it| it.take_overdue(context.now))
         {
-            self.drop_denied(&message.assigned, &message.topic, step);
+            self.drop_denied(&message.assigned, &message.topic, context);
         }
     }
 
-    /// Drops assumed messages if withheld ones fill the widest window, and a queued one must not wait.
-    pub(super) fn unblock_window(&mut self, step: &mut Step<'_>) {
+    /// Frees slots when withheld messages fill the widened window, and an allowed or new message
+    /// waits behind them. Drops only messages for which an ACL change is merely assumed.
+    pub(super) fn unblock_window(&mut self, context: &mut Context<'_>) {
         let Some(withheld) = self.withheld.as_deref_mut() else {
             return;
         };
         let is_blocked = withheld.assumed > 0
-            && withheld.len() >= usize::from(self.window.saturating_add(self.widening.0))
-            && step.facts.may_receive_some();
+            && withheld.len()
+                >= usize::from(self.window.saturating_add(self.widening.extra_window))
+            && context.facts.may_receive_some();
         let search = &mut withheld.search;
-        search.resume_at = search.resume_at.filter(|_| is_blocked);
-        if !is_blocked || search.resume_at > Some(step.now) {
+        if !is_blocked {
+            search.resume_at = None;
+            return;
+        }
+        if search.resume_at > Some(context.now) {
             return;
         }
         let from = search.next.max(self.assigned.saturating_add(1));
-        let page = step.facts.verdicts_from(from);
+        let page = context.facts.verdicts_from(from);
         let must_pass =
             |(at, is_allowed): &&(u64, bool)| *is_allowed || *at >= withheld.backlog_end;
         let Some(&(position, _)) = page.iter().find(must_pass) else {
             (search.next, search.resume_at) = match page.last() {
-                Some((last, _)) => (last.saturating_add(1), Some(step.now)),
-                None => (from, Some(step.now.plus(POLL_INTERVAL))),
+                Some((last, _)) => (last.saturating_add(1), Some(context.now)),
+                None => (from, Some(context.now.plus(POLL_INTERVAL))),
             };
             return;
         };
-        (search.next, search.found, search.resume_at) = (position, position, None);
+        search.next = position;
+        search.found = position;
+        search.resume_at = None;
         for message in withheld.take(|it| it.terms.is_assumed, self.window.into()) {
-            self.drop_denied(&message.assigned, &message.topic, step);
+            self.drop_denied(&message.assigned, &message.topic, context);
         }
     }
 }

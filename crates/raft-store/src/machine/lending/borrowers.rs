@@ -1,5 +1,5 @@
-//! PURE. The borrowers of hosted sessions. An accepted loan is an ordinary delivery in flight, so it is
-//! resumed like any other (G2, G3).
+//! PURE. The borrowers of hosted sessions. An accepted loan is an ordinary delivery in flight, so
+//! it is resumed like any other (G2, G3).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,9 +15,10 @@ use crate::model::feature::Feature;
 use crate::model::ids::Epoch;
 use crate::model::lending::{HostedState, LendingKey, LoanBody, SentLoan};
 
-/// The borrower of a session. It lasts as long as the session, so that no late loan can match a later one.
+/// The borrower of a session. It lasts as long as the session, so that no late loan can match a
+/// later one.
 #[derive(Debug)]
-pub(super) struct Hosted {
+pub(super) struct HostedBorrower {
     pub(super) id: MemberId,
     pub(super) borrower: Borrower,
     pub(super) state: HostedState,
@@ -25,8 +26,8 @@ pub(super) struct Hosted {
     pub(super) is_touched: bool,
 }
 
-/// Returns the grants of a session for those of the filters that name a group. Its connection borrows for a
-/// subscription at QoS 0, which the session only keeps alive.
+/// Returns the grants of a session for those of the filters that name a group. Its connection
+/// borrows for a subscription at QoS 0, which the session only keeps alive.
 fn grants_of<'a>(
     session: &Session,
     filters: impl Iterator<Item = &'a TopicFilter>,
@@ -42,7 +43,7 @@ fn grants_of<'a>(
         .collect()
 }
 
-impl Hosted {
+impl HostedBorrower {
     pub(super) fn new(id: MemberId, borrower: Borrower, state: HostedState) -> Self {
         Self {
             id,
@@ -53,7 +54,7 @@ impl Hosted {
     }
 
     /// Returns the number of loans that fit the session.
-    fn free_for_loans(&self, record: &SessionRecord) -> u16 {
+    fn credit(&self, record: &SessionRecord) -> u16 {
         let Some(session) = record.session.as_deref() else {
             return 0;
         };
@@ -66,7 +67,7 @@ impl Hosted {
 }
 
 impl Machine {
-    /// Returns the borrower of a session that is changing, if it has one.
+    /// Returns the borrower of a session, if it has one, and schedules it for a report.
     pub(super) fn touch(&mut self, client_id: &ClientId) -> Option<&mut Borrower> {
         let hosted = self.lending.borrowers.get_mut(client_id)?;
         if !std::mem::replace(&mut hosted.is_touched, true) {
@@ -100,24 +101,34 @@ impl Machine {
 
     /// Creates the borrower of a session, if it needs one.
     pub(super) fn enroll(&mut self, client_id: &ClientId) {
-        let may_enroll = self.is_lending()
-            && !is_group_queue(client_id)
-            && !self.lending.borrowers.contains_key(client_id);
-        let Some(record) = self.sessions.get(client_id).filter(|_| may_enroll) else {
+        if !self.is_lending()
+            || is_group_queue(client_id)
+            || self.lending.borrowers.contains_key(client_id)
+        {
+            return;
+        }
+        let Some(record) = self.sessions.get(client_id) else {
             return;
         };
-        let session = record.session.as_deref();
-        let grants = session.map(|it| grants_of(it, it.subscriptions().map(|(filter, _)| filter)));
-        let Some(grants) = grants.filter(|it| !it.is_empty()) else {
+        let Some(session) = record.session.as_deref() else {
             return;
         };
-        let hosted = Hosted {
+        let grants = grants_of(session, session.subscriptions().map(|(filter, _)| filter));
+        if grants.is_empty() {
+            return;
+        }
+        let status = if record.holder.is_some() {
+            Status::Connected
+        } else {
+            Status::Offline
+        };
+        let hosted = HostedBorrower {
             id: MemberId {
                 shard: self.shard.0,
                 is_hosted: true,
                 epoch: record.epoch.0,
             },
-            borrower: Borrower::new(record.holder.map_or(Status::Offline, |_| Status::Connected)),
+            borrower: Borrower::new(status),
             state: HostedState::default(),
             is_touched: false,
         };
@@ -131,7 +142,7 @@ impl Machine {
     pub(in crate::machine) fn set_borrower_status(&mut self, client_id: &ClientId, status: Status) {
         match self.touch(client_id) {
             Some(borrower) => borrower.set_status(status),
-            // It may have been a member since before the start.
+            // The session may have subscribed before this shard started to lend.
             None => self.enroll(client_id),
         }
     }
@@ -160,7 +171,7 @@ impl Machine {
         client_id: &ClientId,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(Hosted {
+        let Some(HostedBorrower {
             id, mut borrower, ..
         }) = self.lending.borrowers.remove(client_id)
         else {
@@ -175,7 +186,7 @@ impl Machine {
         }
     }
 
-    /// Settles the loans that a session's outputs have finished.
+    /// Ends the loans that a session's outputs have finished.
     pub(in crate::machine) fn follow_outputs(&mut self, client_id: &ClientId, outputs: &[Output]) {
         let Some(borrower) = self.touch(client_id) else {
             return;
@@ -193,7 +204,8 @@ impl Machine {
         }
     }
 
-    /// Asks for the jobs that a session has declined under other rights or another Maximum Packet Size.
+    /// Asks for the jobs that a session has declined under other rights or another Maximum Packet
+    /// Size.
     pub(in crate::machine) fn withdraw_declines(&mut self, client_id: &ClientId) {
         if self.has(Feature::JobRules)
             && let Some(borrower) = self.touch(client_id)
@@ -202,7 +214,8 @@ impl Machine {
         }
     }
 
-    /// Returns whether the delivery at a position belongs to a group, so that a purge of the session spares it.
+    /// Returns whether the delivery at a position belongs to a group, so that a purge of the
+    /// session spares it.
     pub(in crate::machine) fn is_spared_loan(&self, client_id: &ClientId, position: u64) -> bool {
         let hosted = self.lending.borrowers.get(client_id);
         self.has(Feature::JobRules)
@@ -220,7 +233,8 @@ impl Machine {
             .is_some_and(|it| it.settle(position, outcome))
     }
 
-    /// Gives the deliveries that a connection declines back to their groups. The session ends them next.
+    /// Gives the deliveries that a connection declines back to their groups. The session ends them
+    /// next.
     pub(in crate::machine) fn return_declined(
         &mut self,
         client_id: &ClientId,
@@ -243,7 +257,8 @@ impl Machine {
             else {
                 continue;
             };
-            let (delivery, keep) = (delivery.clone(), Duration::from_secs(keep_s.into()));
+            let delivery = delivery.clone();
+            let keep = Duration::from_secs(keep_s.into());
             if !self.return_loan(client_id, position, Outcome::Declined { keep }) {
                 self.bodies.retain(delivery.body.id());
                 self.reassign(client_id, delivery);
@@ -255,20 +270,16 @@ impl Machine {
     pub(super) fn report_touched(&mut self, effects: &mut Vec<Effect>) {
         // A report can cause a loan, which touches its borrower again.
         while let Some(client_id) = self.lending.touched.pop() {
-            let (hosted, record) = (
-                self.lending.borrowers.get_mut(&client_id),
-                self.sessions.get(&client_id),
-            );
-            let Some((hosted, record)) = hosted.zip(record) else {
+            let Some(hosted) = self.lending.borrowers.get_mut(&client_id) else {
+                continue;
+            };
+            let Some(record) = self.sessions.get(&client_id) else {
                 continue;
             };
             hosted.is_touched = false;
-            let (id, report) = (
-                hosted.id,
-                hosted
-                    .borrower
-                    .report(hosted.free_for_loans(record), &client_id),
-            );
+            let id = hosted.id;
+            let credit = hosted.credit(record);
+            let report = hosted.borrower.report(credit, &client_id);
             self.lending.changed.insert(LendingKey::Borrower(client_id));
             if let Some(report) = report {
                 self.pass_report(id, report, effects);
@@ -295,13 +306,16 @@ impl Machine {
         let record = self
             .sessions
             .get(client_id)
-            .filter(|it| hosted.free_for_loans(it) > 0);
+            .filter(|it| hosted.credit(it) > 0);
         let subscription = record.and_then(|it| it.session.as_deref()?.subscription(&loan.group));
         let copy = subscription.map(|it| loan.delivery(it));
         let is_accepted = self
             .touch(client_id)
             .is_some_and(|it| it.accepts(loan, copy.is_some()));
-        let Some(delivery) = copy.filter(|_| is_accepted) else {
+        if !is_accepted {
+            return;
+        }
+        let Some(delivery) = copy else {
             return;
         };
         let position = self.send_loan(client_id, delivery, effects);
@@ -321,7 +335,8 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> Option<u64> {
         let record = self.sessions.get_mut(client_id)?;
-        let (body, mut outputs) = (delivery.body.id(), std::mem::take(&mut self.outputs));
+        let body = delivery.body.id();
+        let mut outputs = std::mem::take(&mut self.outputs);
         let position = record
             .session
             .as_mut()?

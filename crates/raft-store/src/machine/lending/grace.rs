@@ -1,5 +1,5 @@
-//! PURE. Returns the QoS 1 jobs of a hosted session to their groups, once its leader has found that their
-//! grace has ended. A job at QoS 2 stays with the session [MQTT-4.8.2-4].
+//! PURE. Returns the QoS 1 jobs of a hosted session to their groups, once its leader has found that
+//! their grace has ended. A job at QoS 2 stays with the session [MQTT-4.8.2-4].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,10 @@ impl Machine {
     fn oldest_loan_to_mark(&self, client_id: &ClientId) -> Option<u64> {
         let hosted = self.lending.borrowers.get(client_id)?;
         let oldest = *hosted.borrower.state().loans.keys().next()?;
-        (self.has(Feature::JobRules) && hosted.state.overdue != Some(oldest)).then_some(oldest)
+        if !self.has(Feature::JobRules) || hosted.state.overdue == Some(oldest) {
+            return None;
+        }
+        Some(oldest)
     }
 
     /// Returns the group of each QoS 1 job that a session has in flight, by position.
@@ -96,6 +99,8 @@ impl Machine {
         jobs
     }
 
+    /// Applies `Return`. An offline session gives up its QoS 1 jobs of a group now. A connected one
+    /// may still acknowledge them, so its oldest loan is only marked as overdue.
     pub(super) fn return_jobs(
         &mut self,
         client_id: &ClientId,
@@ -118,8 +123,8 @@ impl Machine {
         }
     }
 
-    /// Precedes a new connection. If the session still has an overdue job, all jobs of that group return, so
-    /// that they keep their order.
+    /// Runs before a new connection resumes the session. If the session still has an overdue job,
+    /// all its QoS 1 jobs of that group return, so that they keep their order.
     pub(in crate::machine) fn return_overdue_jobs(
         &mut self,
         client_id: &ClientId,
@@ -133,7 +138,8 @@ impl Machine {
         else {
             return;
         };
-        let (jobs, mut outputs) = (self.returnable_jobs(client_id), Vec::new());
+        let jobs = self.returnable_jobs(client_id);
+        let mut outputs = Vec::new();
         for (position, group) in &jobs {
             if jobs.get(&overdue) == Some(group)
                 && self.return_loan(client_id, *position, Outcome::Failed)

@@ -1,5 +1,5 @@
-//! PURE. The way of one message to every group that matches it. The queues of groups are found and filled
-//! like those of sessions, in steps if there are many, and they all refer to one body.
+//! PURE. Delivers one message to every group that matches it. The queues of groups are found and
+//! filled like those of sessions, in steps if there are many, and they all refer to one body.
 
 use codec::{ClientId, Qos, SubscriptionOptions};
 use router::{Subscription, SubscriptionIndex};

@@ -1,5 +1,5 @@
-//! PURE. The queue of each group: a session that never connects, so that paging, limits, expiry and the
-//! disk share apply as to any other. It has a subscription only while its group is declared.
+//! PURE. The queue of each group: a session that never connects, so that paging, limits, expiry and
+//! the disk share apply as to any other. It has a subscription only while its group is declared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,8 @@ const READ_BYTES_PER_UNIT: u32 = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct GroupQueue {
     pub(super) client_id: ClientId,
-    /// Jobs from this position on are unsaved, so those that finish before the next save are never written.
+    /// Jobs from this position on are unsaved, so those that finish before the next save are never
+    /// written.
     pub(super) unsaved_from: u64,
 }
 
@@ -66,7 +67,8 @@ impl Queues for Backlogs<'_> {
         let Some(message) = self.bodies.message(job.body.id) else {
             return false;
         };
-        // A letter that is published to its original topic again is a job, although it has the property.
+        // A dead letter that is republished to its original topic keeps the property, but is an
+        // ordinary job again.
         let mut properties = message.properties.user_properties.iter();
         let origin = properties.rfind(|(name, _)| name.as_str() == DEAD_LETTER_ORIGIN);
         origin.is_some_and(|(_, topic)| topic.as_str() != message.topic.as_str())
@@ -98,10 +100,14 @@ impl Queues for Backlogs<'_> {
     fn pop(&mut self, group: &Group) -> Option<(u64, Job)> {
         let client_id = &self.queues.get(group)?.client_id;
         let record = self.sessions.get_mut(client_id)?;
-        let (session, queue) = (record.session.as_mut()?, record.queue.as_mut()?);
-        let (position, delivery) = (queue.first, self.segments.pop_front(queue)?);
+        let session = record.session.as_mut()?;
+        let queue = record.queue.as_mut()?;
+        let position = queue.first;
+        let delivery = self.segments.pop_front(queue)?;
         session.skip_backlog(1);
-        record.queue.take_if(|queue| queue.len == 0);
+        if record.queue.as_ref().is_some_and(|queue| queue.len == 0) {
+            record.queue = None;
+        }
         if !std::mem::replace(&mut record.is_changed, true) {
             self.changes.insert(StateKey::Session(client_id.clone()));
         }
@@ -126,8 +132,8 @@ impl SessionRecord {
 }
 
 impl Machine {
-    /// Creates the queue of a new group, unless an earlier declaration has. A filter of nearly 64 KiB can
-    /// have none, and is refused at SUBSCRIBE.
+    /// Creates the queue of a new group, unless an earlier declaration has. A filter of nearly 64
+    /// KiB can have none, and is refused at SUBSCRIBE.
     pub(super) fn open_queue(&mut self, group: &Group) {
         let Some(client_id) = group_queue_id(group) else {
             return;
@@ -135,7 +141,7 @@ impl Machine {
         if !self.sessions.contains_key(&client_id) {
             self.sessions
                 .insert(client_id.clone(), SessionRecord::of_queue());
-            self.set_own_limits(&client_id, (u32::MAX, u64::MAX), u32::MAX);
+            self.set_own_limits(&client_id, u32::MAX, u64::MAX, u32::MAX);
         }
         let queue = GroupQueue {
             client_id,
@@ -167,11 +173,14 @@ impl Machine {
         declaration: Declaration,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(client_id) = group_queue_id(group).filter(|_| group.is_shared()) else {
+        if !group.is_shared() {
+            return;
+        }
+        let Some(client_id) = group_queue_id(group) else {
             return;
         };
         let (topic, deliveries_max) = declaration.dead_letters.unzip();
-        self.tell_lender(
+        self.apply_to_lender(
             Input::SetPolicy(
                 Arc::clone(group),
                 Policy {
@@ -183,7 +192,8 @@ impl Machine {
         );
         self.set_own_limits(
             &client_id,
-            (declaration.messages_max, declaration.bytes_max),
+            declaration.messages_max,
+            declaration.bytes_max,
             u32::MAX,
         );
         self.lending.declared.insert(Arc::clone(group), topic);
@@ -192,17 +202,15 @@ impl Machine {
 
     /// Makes a group end with its last member, or now if it has none.
     pub(super) fn remove_declaration(&mut self, group: &Group, effects: &mut Vec<Effect>) {
-        let Some(client_id) = self
-            .lending
-            .declared
-            .remove(group)
-            .and_then(|_| group_queue_id(group))
-        else {
+        if self.lending.declared.remove(group).is_none() {
+            return;
+        }
+        let Some(client_id) = group_queue_id(group) else {
             return;
         };
         self.unsubscribe_queue(&client_id, group, effects);
-        self.set_own_limits(&client_id, (u32::MAX, u64::MAX), u32::MAX);
-        self.tell_lender(
+        self.set_own_limits(&client_id, u32::MAX, u64::MAX, u32::MAX);
+        self.apply_to_lender(
             Input::SetPolicy(Arc::clone(group), Policy::default()),
             effects,
         );
@@ -218,7 +226,7 @@ impl Machine {
     ) -> SharedReach {
         if self.awaits_members() && group.is_shared() && self.lending.lender.group(group).is_none()
         {
-            self.tell_lender(
+            self.apply_to_lender(
                 Input::SetPolicy(Arc::clone(group), Policy::default()),
                 effects,
             );
@@ -263,11 +271,12 @@ impl Machine {
             effects.push(self.queue_full(&client_id, self.bodies.topic(job.body.id)));
             return SharedReach::Full;
         }
-        self.tell_lender(Input::Queued(Arc::clone(group)), effects);
+        self.apply_to_lender(Input::Queued(Arc::clone(group)), effects);
         SharedReach::Delivered
     }
 
-    /// Lends the jobs that the same command or step has queued, which would otherwise fill a small queue.
+    /// Lends the jobs that the same command or step has queued, which would otherwise fill a small
+    /// queue.
     fn lend_earlier_jobs(&mut self, group: &Group, effects: &mut Vec<Effect>) {
         if self.has(Feature::JobRules)
             && self
@@ -291,8 +300,8 @@ impl Machine {
             .map_or(0, |group| self.lending.lender.extent(&group).waiting_bytes)
     }
 
-    /// Applies the limits to the queue together with the jobs that have left it and wait for a member. Those
-    /// are the oldest, so `drop_oldest` drops them first.
+    /// Applies the limits to the queue together with the jobs that have left it and wait for a
+    /// member. Those are the oldest, so `drop_oldest` drops them first.
     fn fits_beside_waiting(
         &mut self,
         group: &Group,
@@ -304,7 +313,10 @@ impl Machine {
         let mut disk_limit = None;
         for _ in 0..self.budget.allowance() {
             let extent = self.lending.lender.extent(group);
-            let record = self.sessions.get(client_id).filter(|_| extent.waiting > 0);
+            if extent.waiting == 0 {
+                break;
+            }
+            let record = self.sessions.get(client_id);
             let (Some(record), Some(own), Some(logged)) = (
                 record,
                 self.group_queue_limits(client_id),
@@ -339,7 +351,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         self.budget.spend(1);
-        self.tell_lender(
+        self.apply_to_lender(
             Input::DropOldest {
                 group: Arc::clone(group),
                 before,
@@ -349,7 +361,8 @@ impl Machine {
         );
     }
 
-    /// Returns the group of a queue, if one of its jobs below a position has left it and waits for a member.
+    /// Returns the group of a queue, if one of its jobs below a position has left it and waits for
+    /// a member.
     pub(in crate::machine) fn group_with_waiting(
         &self,
         client_id: &ClientId,
@@ -363,14 +376,16 @@ impl Machine {
         })
     }
 
-    /// Drops such jobs as far as the budget allows, and returns their number.
+    /// Drops the jobs below a position that have left a queue and wait for a member, as far as the
+    /// budget allows. Returns their number.
     pub(in crate::machine) fn purge_waiting(
         &mut self,
         client_id: &ClientId,
         before: u64,
         effects: &mut Vec<Effect>,
     ) -> u64 {
-        let (mut count, max) = (0_u64, self.budget.allowance());
+        let mut count = 0_u64;
+        let max = self.budget.allowance();
         while count < max
             && let Some(group) = self.group_with_waiting(client_id, before)
         {

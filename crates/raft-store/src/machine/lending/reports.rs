@@ -1,4 +1,4 @@
-//! PURE. The ways of a report to the lender: from a connection, and from a session of any shard.
+//! PURE. Passes reports to the lender: from a connection, and from a session of any shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,10 +43,9 @@ impl Connections {
         else {
             return;
         };
-        if self
-            .by_incarnation
-            .get_mut(&of)
-            .is_some_and(|it| it.remove(&member) && it.is_empty())
+        if let Some(members) = self.by_incarnation.get_mut(&of)
+            && members.remove(&member)
+            && members.is_empty()
         {
             self.by_incarnation.remove(&of);
         }
@@ -67,7 +66,7 @@ impl Machine {
         if report.grants.is_some() {
             self.lending.connections.insert(member, holder);
         }
-        self.tell_lender(Input::Report(member, report), effects);
+        self.apply_to_lender(Input::Report(member, report), effects);
         if self.lending.lender.member(member).is_none() {
             self.lending.connections.remove(member);
         }
@@ -80,7 +79,7 @@ impl Machine {
         members.first().copied()
     }
 
-    /// Fails the loans of such a member. Returns the units of work.
+    /// Fails the loans of a member whose node is down. Returns the units of work.
     pub(super) fn end_lost_member(&mut self, member: MemberId, effects: &mut Vec<Effect>) -> u64 {
         let loans = self
             .lending
@@ -88,7 +87,7 @@ impl Machine {
             .members_from(member)
             .next()
             .map_or(0, |(.., loans)| loans);
-        self.tell_lender(Input::Lost(member), effects);
+        self.apply_to_lender(Input::Lost(member), effects);
         self.lending.connections.remove(member);
         u64::try_from(loans).unwrap_or(u64::MAX).saturating_add(1)
     }
@@ -101,7 +100,7 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) {
         if self.is_lender() {
-            self.tell_lender(Input::Report(member, report), effects);
+            self.apply_to_lender(Input::Report(member, report), effects);
         } else if let Some(status) = &mut self.lending.status {
             status.last_report = status.last_report.saturating_add(1);
             self.lending
@@ -128,7 +127,7 @@ impl Machine {
         for (number, (member, report)) in (first..u64::MAX).zip(reports) {
             if number > upto {
                 upto = number;
-                self.tell_lender(Input::Report(member, report), effects);
+                self.apply_to_lender(Input::Report(member, report), effects);
             }
         }
         if let Some(status) = &mut self.lending.status {

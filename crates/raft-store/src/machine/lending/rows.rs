@@ -6,7 +6,7 @@ use std::sync::Arc;
 use session::group::{Group, Lender, Member, MemberId, Rows};
 use session::internal::{Declines, History};
 
-use super::borrowers::Hosted;
+use super::borrowers::HostedBorrower;
 use super::queues::GroupQueue;
 use crate::machine::load::StateError;
 use crate::machine::{Machine, group_queue_id};
@@ -24,7 +24,8 @@ pub(in crate::machine) struct LenderRows {
 
 impl Machine {
     pub(in crate::machine) fn lending_record(&self, key: &LendingKey) -> Option<LendingRecord> {
-        let (lending, lender) = (&self.lending, &self.lending.lender);
+        let lending = &self.lending;
+        let lender = &self.lending.lender;
         Some(match key {
             LendingKey::Status => LendingRecord::Status(lending.status.clone()?),
             LendingKey::Group(group) => LendingRecord::Group(
@@ -83,7 +84,8 @@ impl Machine {
         keys
     }
 
-    /// Moves the seats out of the rows of their members, when the cluster version begins to allow that.
+    /// Moves the seats out of the rows of their members, when the cluster version begins to allow
+    /// that.
     pub(in crate::machine) fn start_seat_rows(&mut self) {
         let members = self.lending.lender.members_from(MemberId::first_of(0));
         let mut keys = Vec::from_iter(members.map(|(id, ..)| LendingKey::Member(id)));
@@ -92,7 +94,8 @@ impl Machine {
     }
 
     pub(in crate::machine) fn lending_keys(&self) -> Vec<LendingKey> {
-        let (lending, lender) = (&self.lending, &self.lending.lender);
+        let lending = &self.lending;
+        let lender = &self.lending.lender;
         let mut keys = vec![LendingKey::Status];
         for group in lender.groups() {
             keys.push(LendingKey::Group(Arc::clone(group)));
@@ -117,7 +120,8 @@ impl Machine {
 
     /// Returns the keys whose stored values are out of date, and marks them as saved.
     pub(in crate::machine) fn take_lending_changes(&mut self) -> Vec<LendingKey> {
-        let (mut keys, mut jobs) = (std::mem::take(&mut self.lending.changed), Vec::new());
+        let mut keys = std::mem::take(&mut self.lending.changed);
+        let mut jobs = Vec::new();
         // A job leaves its queue only with a change of its group.
         for key in &keys {
             if let LendingKey::Group(group) = key
@@ -178,14 +182,16 @@ impl Machine {
                     };
                     self.lending.add_queue(&group, queue);
                 }
-                self.lending
-                    .declared
-                    .extend(row.policy.is_kept.then(|| (Arc::clone(&group), topic)));
+                if row.policy.is_kept {
+                    self.lending.declared.insert(Arc::clone(&group), topic);
+                }
                 rows.groups.insert(group, row);
             }
             (LendingKey::Member(id), LendingRecord::Member(member, holder, history)) => {
                 stored.histories.insert(id, history);
-                holder.inspect(|holder| self.lending.connections.insert(id, *holder));
+                if let Some(holder) = holder {
+                    self.lending.connections.insert(id, holder);
+                }
                 rows.members.insert(id, member);
             }
             (LendingKey::Job(group, position), LendingRecord::Job(entry)) => {
@@ -199,7 +205,7 @@ impl Machine {
             (LendingKey::Borrower(client_id), LendingRecord::Borrower(id, borrower, state)) => {
                 self.session(&client_id)
                     .ok_or(StateError::Missing("the session of a borrower"))?;
-                let hosted = Hosted::new(id, borrower.into(), state);
+                let hosted = HostedBorrower::new(id, borrower.into(), state);
                 self.lending
                     .borrowers
                     .insert(self.stored_client_id(&client_id), hosted);

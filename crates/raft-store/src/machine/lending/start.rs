@@ -1,8 +1,8 @@
 //! PURE. The change from assigning shared messages to lending them, which recovery repeats.
 //!
-//! Shard 0 starts first, and keeps every group until all shards and nodes have joined: their members have
-//! reported, and their declarations have arrived. Messages that were assigned before reach the queues
-//! through the unplaced items of the outbox.
+//! Shard 0 starts first, and keeps every group until all shards and nodes have joined: their
+//! members have reported, and their declarations have arrived. Messages that were assigned before
+//! reach the queues through the unplaced items of the outbox.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use codec::ClientId;
 use session::group::{Group, Input, MemberId, Policy, Report, Status};
 
-use super::borrowers::Hosted;
+use super::borrowers::HostedBorrower;
 use crate::machine::groups::{QUEUE_PREFIX, group_of_queue};
 use crate::machine::{Machine, SessionRecord, is_group_queue};
 use crate::model::command::Effect;
@@ -27,9 +27,14 @@ impl Machine {
                 .get(client_id)
                 .is_some_and(|it| it.is_unpaged())
         };
-        !self.is_lending() && self.has(Feature::GroupQueues) && self.queue_limits().is_some() && !self.unpaged.iter().any(is_unpaged)
-            // A declaration is being removed.
-            && self.queue_records().all(|(_, it)| it.session.is_some())
+        if self.is_lending() || !self.has(Feature::GroupQueues) {
+            return false;
+        }
+        if self.queue_limits().is_none() || self.unpaged.iter().any(is_unpaged) {
+            return false;
+        }
+        // A queue without a session belongs to a declaration whose removal must finish first.
+        self.queue_records().all(|(_, it)| it.session.is_some())
     }
 
     pub(super) fn start_lending(&mut self, shards: u16, effects: &mut Vec<Effect>) {
@@ -52,12 +57,13 @@ impl Machine {
             effects,
         );
         for (client_id, group) in self.declared_queues() {
-            // Declaring it again had put one message in flight.
+            // Before lending, redeclaring a group connected to its queue's session, which put a
+            // message in flight. No client will acknowledge that message, so it is queued again.
             for delivery in self.take_sent(&client_id, &group, u64::MAX, effects) {
                 self.reassign(&client_id, delivery);
             }
             self.lending.declared.insert(Arc::clone(&group), None);
-            self.tell_lender(
+            self.apply_to_lender(
                 Input::SetPolicy(
                     group,
                     Policy {
@@ -130,9 +136,9 @@ impl Machine {
             status.awaited = awaited;
             self.lending.changed.insert(LendingKey::Status);
         }
-        self.tell_lender(Input::KeepAll(keeps_all), effects);
+        self.apply_to_lender(Input::KeepAll(keeps_all), effects);
         if self.is_migrating_groups() && !self.awaited().any(|it| matches!(it, Joiner::Shard(_))) {
-            self.keep_room();
+            self.finish_migration();
         }
     }
 
@@ -150,13 +156,16 @@ impl Machine {
     }
 
     pub(super) fn stop_awaiting_ended_nodes(&mut self, effects: &mut Vec<Effect>) {
-        let is_ended = |it: &Joiner| matches!(*it, Joiner::Node(node, of) if self.is_incarnation_over(node, of));
+        let is_ended = |it: &Joiner| match *it {
+            Joiner::Node(node, incarnation) => self.is_incarnation_over(node, incarnation),
+            Joiner::Shard(_) => false,
+        };
         let ended = Vec::from_iter(self.awaited().filter(is_ended));
         self.stop_awaiting(|it| ended.contains(it), effects);
     }
 
-    /// Recovery: shards may disagree about any loan. Every job therefore returns to its group, the copies
-    /// of sessions are discarded, and all members join again.
+    /// Recovery: shards may disagree about any loan. Every job therefore returns to its group, the
+    /// copies of sessions are discarded, and all members join again.
     pub(in crate::machine) fn forget_loans(
         &mut self,
         others: &[ShardId],
@@ -171,7 +180,9 @@ impl Machine {
             ..LendingStatus::default()
         });
         self.lending.changed.insert(LendingKey::Status);
-        for (client_id, Hosted { borrower, .. }) in std::mem::take(&mut self.lending.borrowers) {
+        for (client_id, HostedBorrower { borrower, .. }) in
+            std::mem::take(&mut self.lending.borrowers)
+        {
             let mut outputs = Vec::new();
             if let Some(session) = self
                 .sessions
@@ -199,6 +210,7 @@ impl Machine {
         );
         let members = self.lending.lender.members_from(MemberId::first_of(0));
         for (member, generation) in Vec::from_iter(members.map(|(id, it, _)| (id, it.generation))) {
+            // A new generation that has accepted nothing returns every loan without a failure.
             let unseen = Report {
                 generation: generation.wrapping_add(1),
                 seen: 0,
@@ -207,7 +219,7 @@ impl Machine {
                 grants: None,
                 outcomes: Vec::new(),
             };
-            self.tell_lender(Input::Report(member, unseen), effects);
+            self.apply_to_lender(Input::Report(member, unseen), effects);
             self.lending.connections.remove(member);
         }
     }

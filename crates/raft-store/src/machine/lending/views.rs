@@ -37,7 +37,7 @@ pub struct LentGroup {
 pub struct LentMember {
     /// Its client.
     pub client_id: ClientId,
-    /// From its last report.
+    /// Whether the member is connected, as last reported.
     pub status: Status,
     /// The node of its connection, unless it borrows in a shard.
     pub node: Option<NodeId>,
@@ -64,7 +64,8 @@ impl Machine {
     /// Returns all groups. O(members). May read a segment of each from disk.
     #[must_use]
     pub fn lent_groups(&self) -> Vec<LentGroup> {
-        let (lending, lender) = (&self.lending, &self.lending.lender);
+        let lending = &self.lending;
+        let lender = &self.lending.lender;
         let groups = lending.queues.iter().map(|(group, queue)| {
             let members = lender
                 .borrowers_of(group)
@@ -83,17 +84,15 @@ impl Machine {
                 .next()
                 .map(|(_, it)| it.job.body.id);
             let queued = || Some(self.deliveries_from(&queue.client_id, 0, 1)?.pop()?.1.body);
+            let (declared, topic) = match lending.declared.get(group) {
+                Some(topic) => (self.group_queue_limits(&queue.client_id), topic.clone()),
+                None => (None, None),
+            };
+            let deliveries_max = lender.group(group).and_then(|it| it.policy.deliveries_max);
             LentGroup {
                 filter: Arc::clone(group),
-                declared: self
-                    .group_queue_limits(&queue.client_id)
-                    .filter(|_| lending.declared.contains_key(group)),
-                dead_letters: lending
-                    .declared
-                    .get(group)
-                    .cloned()
-                    .flatten()
-                    .zip(lender.group(group).and_then(|it| it.policy.deliveries_max)),
+                declared,
+                dead_letters: topic.zip(deliveries_max),
                 messages: self.jobs_of(group).unwrap_or(0),
                 oldest_body: taken.or_else(queued).filter(|id| *id != FREED_BODY),
                 members: members.collect(),
@@ -140,11 +139,12 @@ impl Machine {
         )
     }
 
-    /// Returns up to `max` jobs that keep failing and are not about to become dead letters, each with its group.
-    /// O(jobs outside the queues).
+    /// Returns up to `max` jobs that keep failing and are not about to become dead letters, each
+    /// with its group. O(jobs outside the queues).
     #[must_use]
     pub fn failing_jobs(&self, max: usize) -> Vec<(Group, Entry)> {
-        let (lender, mut failing) = (&self.lending.lender, Vec::new());
+        let lender = &self.lending.lender;
+        let mut failing = Vec::new();
         for group in lender.groups() {
             let tolerated = lender
                 .group(group)
@@ -159,8 +159,9 @@ impl Machine {
         failing
     }
 
-    /// Returns the stalled clients whose disconnect would let other members continue, and end no group that
-    /// has jobs. `lasting` are the clients whose sessions would long outlive their connections. O(seats and loans).
+    /// Returns the stalled clients whose disconnect would let other members continue, and end no
+    /// group that has jobs. `lasting` are the clients whose sessions would long outlive their
+    /// connections. O(seats and loans).
     #[must_use]
     pub fn replaceable_clients(&self, lasting: &BTreeSet<&ClientId>) -> BTreeSet<ClientId> {
         let lender = &self.lending.lender;
@@ -181,8 +182,8 @@ impl Machine {
             .is_some_and(|it| it.meta().session_expiry_interval_s >= LASTING_EXPIRY_S)
     }
 
-    /// Returns the clients that have left all groups but may still have jobs, each with the groups of those jobs.
-    /// O(members).
+    /// Returns the clients that have left all groups but may still have jobs, each with the groups
+    /// of those jobs. O(members).
     #[must_use]
     pub fn departed_clients(&self) -> Vec<(ClientId, BTreeSet<Group>)> {
         let lender = &self.lending.lender;
@@ -237,7 +238,8 @@ impl Machine {
         self.lending.loans_away
     }
 
-    /// Returns the sessions of a shard that have loans, each with the generation and number of its last.
+    /// Returns the sessions of a shard that have loans, each with the generation and number of its
+    /// last.
     #[must_use]
     pub fn debtors(&self, shard: ShardId) -> Vec<(ClientId, MemberId, (u64, u64))> {
         let first = MemberId {
@@ -255,8 +257,8 @@ impl Machine {
             .collect()
     }
 
-    /// Returns the last loan that a session has seen, if it has yet to see the one with this generation and
-    /// number.
+    /// Returns the last loan that a session has seen, if it has yet to see the one with this
+    /// generation and number.
     #[must_use]
     pub fn seen_before(
         &self,

@@ -7,7 +7,8 @@ use codec::{Timestamp, TopicName};
 use prost::Message;
 use session::BodyRef;
 use session::group::{
-    BorrowerState, Death, Entry, Focus, Grant, GroupRow, Job, Member, MemberId, Phase, Policy, Seat,
+    BorrowerState, Death, Entry, Grant, GroupRow, Isolation, Job, Member, MemberId,
+    MemberSubscription, Phase, Policy,
 };
 use session::internal::{Declines, History, KeptBacklog, Turns};
 
@@ -81,7 +82,7 @@ pub(super) fn decode_lending(
 }
 
 fn seat_from_proto(record: &proto::SeatRecord) -> Result<LendingRecord, EncodingError> {
-    Ok(LendingRecord::Seat(Seat {
+    Ok(LendingRecord::Seat(MemberSubscription {
         grant: Grant {
             qos: qos_from_proto("SeatRecord.qos", record.qos)?,
             is_suspended: record.is_suspended,
@@ -165,10 +166,10 @@ fn member_to_proto(
         generation: member.generation,
         limit: member.limit,
         last: member.last,
-        is_alone: member.focus == Focus::Alone,
+        is_alone: member.focus == Isolation::Alone,
         draining: match &member.focus {
-            Focus::Draining(group) => Some(group.to_bytes()),
-            Focus::Free | Focus::Alone => None,
+            Isolation::Draining(group) => Some(group.to_bytes()),
+            Isolation::Free | Isolation::Alone => None,
         },
         seats: seats.collect(),
         holder: holder.map(holder_to_proto),
@@ -191,16 +192,16 @@ fn member_from_proto(record: proto::GroupMemberRecord) -> Result<LendingRecord, 
         last: record.last,
         focus: match (record.draining, record.is_alone) {
             (Some(group), _) => {
-                Focus::Draining(group_from_proto("GroupMemberRecord.draining", group)?)
+                Isolation::Draining(group_from_proto("GroupMemberRecord.draining", group)?)
             }
-            (None, true) => Focus::Alone,
-            (None, false) => Focus::Free,
+            (None, true) => Isolation::Alone,
+            (None, false) => Isolation::Free,
         },
         seats: all(record.seats, |it| {
             let (group, grant) = grant_from_proto(present("Seat.grant", it.grant)?)?;
             Ok((
                 group,
-                Seat {
+                MemberSubscription {
                     grant,
                     turn: it.turn,
                     served: it.served,

@@ -2,10 +2,10 @@
 
 use codec::TopicName;
 
-use super::{Parked, Standing};
+use super::{Disposition, Postponed};
 use crate::delivery::StoredMessage;
 use crate::sender::order::key;
-use crate::sender::{Assigned, Bound, Event, Live, Output, Sender, Step, bytes_of};
+use crate::sender::{Assigned, Bound, Context, Event, Live, Output, Sender, bytes_of};
 
 impl Sender {
     /// Records that the head of the queue waits for the barrier of a read.
@@ -14,52 +14,57 @@ impl Sender {
     }
 
     /// Returns whether a delivery that waits for no read must follow those that do.
-    pub(in crate::sender) fn follows_parked(
+    pub(in crate::sender) fn follows_postponed(
         &self,
         next: &Assigned,
         message: &StoredMessage,
-        step: &Step<'_>,
+        context: &Context<'_>,
     ) -> bool {
-        let Some(replay) = self.replay.as_ref().filter(|it| !it.parked.is_empty()) else {
+        let Some(replay) = self.replay.as_ref().filter(|it| !it.postponed.is_empty()) else {
             return false;
         };
-        let may_be_stored_copy =
-            next.delivery.retain && next.delivery.share.is_none() && replay.covers(message, step);
+        let may_be_stored_copy = next.delivery.retain
+            && next.delivery.share.is_none()
+            && replay.covers(message, context);
         !may_be_stored_copy || replay.has_follower(key(&message.message.topic))
     }
 
     /// Sets a delivery of a hosted session aside. The rest of the window remains for the read.
-    pub(in crate::sender) fn park(
+    pub(in crate::sender) fn postpone(
         &mut self,
         mut assigned: Assigned,
         topic: &TopicName,
-        standing: &Standing,
-        step: &mut Step<'_>,
+        disposition: &Disposition,
+        context: &mut Context<'_>,
     ) {
         assigned.delivery.body.unload();
-        let parked = &mut self.replay.get_or_insert_default().parked;
-        parked.push(Parked {
+        let postponed = &mut self.replay.get_or_insert_default().postponed;
+        postponed.push(Postponed {
             assigned,
             topic: key(topic),
-            is_follower: matches!(standing, Standing::Current),
+            is_follower: matches!(disposition, Disposition::Send),
         });
-        if parked.len() > usize::from(self.window / 2) {
-            self.interleave(step);
+        if postponed.len() > usize::from(self.window / 2) {
+            self.interleave(context);
         }
     }
 
-    pub(in crate::sender) fn stage(&mut self, live: Live, step: &mut Step<'_>) {
+    /// Keeps a message from the live plane until the retained messages have been sent.
+    pub(in crate::sender) fn buffer_early(&mut self, live: Live, context: &mut Context<'_>) {
         let replay = self.replay.get_or_insert_default();
         replay.early_bytes = replay.early_bytes.saturating_add(bytes_of(&live.delivery));
         replay.early.push(live);
-        let (messages, bytes) = step.facts.bounds().early;
+        let (messages, bytes) = context.facts.bounds().early;
         if replay.early.len() > messages || replay.early_bytes > bytes {
-            self.interleave(step);
+            self.interleave(context);
         }
     }
 
-    fn interleave(&mut self, step: &mut Step<'_>) {
-        step.out.push(Output::Noted(Event::Reached(Bound::Early)));
-        self.pass_reads(step, |_| true);
+    /// Releases all waiting messages at a bound. They are sent among the rest of the reads.
+    fn interleave(&mut self, context: &mut Context<'_>) {
+        context
+            .out
+            .push(Output::Noted(Event::Reached(Bound::Early)));
+        self.unblock_live(context, |_| true);
     }
 }

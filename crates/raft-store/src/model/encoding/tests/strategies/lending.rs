@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use session::BodyRef;
 use session::group::{
-    BorrowerState, Death, Entry, Focus, Grant, Group, GroupRow, Job, Member, MemberId, Outcome,
-    Phase, Policy, Report, Seat, Status,
+    BorrowerState, Death, Entry, Grant, Group, GroupRow, Isolation, Job, Member, MemberId,
+    MemberSubscription, Outcome, Phase, Policy, Report, Status,
 };
 use session::internal::{Declines, History, KeptBacklog, Turns};
 
@@ -192,16 +192,17 @@ pub(super) fn command() -> BoxedStrategy<GroupCommand> {
 
 fn member() -> impl Strategy<Value = Member> {
     let focus = prop_oneof![
-        Just(Focus::Free),
-        Just(Focus::Alone),
-        group().prop_map(Focus::Draining)
+        Just(Isolation::Free),
+        Just(Isolation::Alone),
+        group().prop_map(Isolation::Draining)
     ];
-    let seat = (grant(), any::<[u64; 2]>()).prop_map(|(grant, [turn, served])| Seat {
-        is_parked: turn < served,
-        grant,
-        turn,
-        served,
-    });
+    let seat =
+        (grant(), any::<[u64; 2]>()).prop_map(|(grant, [turn, served])| MemberSubscription {
+            is_parked: turn < served,
+            grant,
+            turn,
+            served,
+        });
     (
         client_id(),
         status(),

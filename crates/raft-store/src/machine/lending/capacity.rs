@@ -1,5 +1,5 @@
-//! PURE. The room of a migrated group. Each of its persistent members had a queue with its own limits, so
-//! the group keeps the sum of those limits until its queue has drained.
+//! PURE. The capacity of a migrated group. Each of its persistent members had a queue with its own
+//! limits, so the group keeps the sum of those limits until its queue has drained.
 
 use codec::ClientId;
 use session::group::Group;
@@ -8,7 +8,8 @@ use crate::machine::Machine;
 use crate::model::state::StateKey;
 
 impl Machine {
-    /// Returns whether backlogs are moving to their groups, whose limits are not known until the end.
+    /// Returns whether backlogs are moving to their groups, whose limits are not known until the
+    /// end.
     pub(super) fn is_migrating_groups(&self) -> bool {
         self.lending
             .status
@@ -16,24 +17,26 @@ impl Machine {
             .is_some_and(|it| it.is_migrating)
     }
 
-    /// Ends the migration, and gives each group the room of its members. O(members).
-    pub(super) fn keep_room(&mut self) {
+    /// Ends the migration, and gives each group the capacity of its members. O(members).
+    pub(super) fn finish_migration(&mut self) {
         if let Some(status) = &mut self.lending.status {
             status.is_migrating = false;
         }
-        let rooms = self.lending.queues.iter().filter_map(|(group, queue)| {
+        let capacities = self.lending.queues.iter().filter_map(|(group, queue)| {
             let extra_queues = self.extra_queues_for(group, &queue.client_id)?;
             Some((queue.client_id.clone(), extra_queues))
         });
-        for (client_id, extra_queues) in Vec::from_iter(rooms) {
+        for (client_id, extra_queues) in Vec::from_iter(capacities) {
             self.set_extra_queues(&client_id, extra_queues);
         }
     }
 
-    /// Returns how many queues a group had beside the one that it has now, or as many as its backlog needs:
-    /// messages on their way to a member were in no queue.
+    /// Returns how many additional queues' worth of capacity a migrated group gets: one for each
+    /// queue that it has lost, or more if its backlog needs that. The backlog can exceed the old
+    /// limits, because messages on their way to a member were in no queue.
     fn extra_queues_for(&self, group: &Group, client_id: &ClientId) -> Option<u32> {
-        let (record, logged) = (self.sessions.get(client_id)?, self.queue_limits()?);
+        let record = self.sessions.get(client_id)?;
+        let logged = self.queue_limits()?;
         let members = self.lending.lender.members_of(group);
         let mut had = u64::try_from(members.filter(|(id, ..)| id.is_hosted).count()).ok()?;
         if !self.lending.declared.contains_key(group) {
