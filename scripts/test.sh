@@ -52,7 +52,7 @@ prepare() {
 
 # Cargo resolves features per set of packages, so every release build of tests selects the same set.
 packages=(-p raft-store -p node -p suites -p benches)
-pure_packages=(-p codec -p session -p router -p raft-store -p testkit)
+pure_packages=(-p codec -p session -p router -p raft-store -p liveness -p testkit)
 # The suites of `packages` that belong to other groups.
 not_deploy=(--exclude suites/deploy)
 not_check=(--exclude raft-store/delivery --exclude raft-store/determinism --exclude raft-store/model --exclude raft-store/proposer)

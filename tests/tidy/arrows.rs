@@ -1,15 +1,19 @@
-//! The crates' arrows: `codec <- session, router <- raft-store <- node`, and none between session
+//! The crates' arrows: `codec <- session, router <- raft-store <- liveness <- node`, and none between session
 //! and router. Pure crates use nothing from outside that could bring a clock or a thread along.
 
 use crate::repository::Repository;
 
 /// A crate and those of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 5] = [
+const ARROWS: [(&str, &[&str]); 6] = [
     ("codec", &[]),
     ("session", &["codec"]),
     ("router", &["codec"]),
     ("raft-store", &["codec", "session", "router"]),
-    ("node", &["codec", "session", "router", "raft-store"]),
+    ("liveness", &["raft-store"]),
+    (
+        "node",
+        &["codec", "session", "router", "raft-store", "liveness"],
+    ),
 ];
 /// Our packages that only tests may depend on.
 const TEST_ONLY: [&str; 2] = ["testkit", "benches"];

@@ -226,7 +226,7 @@ impl Connection {
         if has_news && self.local.ended.is_cancelled() {
             return Err(End::IncarnationOver);
         }
-        if has_news && self.broker.lease.is_closing() {
+        if has_news && self.broker.liveness.lease.is_closing() {
             return Err(End::closed(CloseCause::NoQuorum));
         }
         if let Some(end) = self
@@ -243,14 +243,14 @@ impl Connection {
         self.follow_forwarding();
         self.retry_waiting();
         self.take_packets()?;
-        let mut held = self.broker.lease.is_held();
+        let mut held = self.broker.liveness.lease.is_held();
         if held {
             self.refresh_policy()?;
             self.deliver()?;
             self.read_retained()?;
             self.deliver()?;
             self.settle_sender()?;
-            held = self.broker.lease.is_held();
+            held = self.broker.liveness.lease.is_held();
         }
         if held {
             self.acknowledge_unread();

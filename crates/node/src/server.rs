@@ -21,19 +21,14 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 
 use self::members::{initial_members, members_of, warn_if_advertise_differs};
-pub(crate) use self::otlp::collector;
-pub(crate) use self::ports::peer_security;
 use self::ports::{bind_cluster, bind_listeners};
-pub(crate) use self::store::configured_store;
 use self::store::open_store;
 use crate::access::AccessPolicy;
 use crate::access::login_cache::Logins;
-use crate::admin::gauges;
 use crate::admin::query::QueryService;
-use crate::admin::sys_topics;
-use crate::base::clock;
+use crate::admin::{gauges, sys_topics};
 use crate::base::data_dir::DataDir;
-use crate::base::ticks;
+use crate::base::{clock, ticks};
 use crate::cluster::bridges::Bridges;
 use crate::cluster::broker::Broker;
 use crate::cluster::disk::{self, Disk};
@@ -42,47 +37,38 @@ use crate::cluster::drain::Drain;
 use crate::cluster::epochs::{Epochs, record_epochs};
 use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
-use crate::cluster::heartbeat;
 use crate::cluster::histories::{self, Histories};
-use crate::cluster::incarnations;
 use crate::cluster::join::JoinCheck;
-use crate::cluster::last_heard::LastHeard;
-use crate::cluster::leader_duties;
-use crate::cluster::lease::Lease;
+use crate::cluster::liveness_setup::new_liveness;
 use crate::cluster::login_sharing::SharedLogins;
-use crate::cluster::members as membership;
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::message_expiry;
 use crate::cluster::migration::Migration;
-use crate::cluster::outbox;
 use crate::cluster::overload::{self, Overload};
-use crate::cluster::partitions::{self, Partitions};
-use crate::cluster::peer_probe;
 use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::peers::PeerService;
 use crate::cluster::progress::{self, Stalls};
 use crate::cluster::provider_keys::{self, ProviderKeys};
-use crate::cluster::reachability::Reachability;
 use crate::cluster::responsiveness::Responsiveness;
-use crate::cluster::settings;
 use crate::cluster::sinks::Sinks;
-use crate::cluster::slow_subscribers;
-use crate::cluster::steps;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::visibility::Visibility;
-use crate::cluster::wills;
-use crate::config::Config;
-use crate::config::logging;
+use crate::cluster::{
+    failure_detection, heartbeat, incarnations, leader_duties, members as membership,
+    message_expiry, outbox, partitions, peer_probe, settings, slow_subscribers, steps, wills,
+};
+use crate::config::{Config, logging};
 use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
-use crate::identity_of;
 use crate::listener::{Listener, listen};
 use crate::metrics::{count, history};
 use crate::open_files::ClientFiles;
-use crate::reload;
 use crate::trace::{Collector, Exporter};
 use crate::transport::TlsStore;
-use crate::{bridge, sink};
+use crate::{bridge, identity_of, reload, sink};
+
+pub(crate) use self::otlp::collector;
+pub(crate) use self::ports::peer_security;
+pub(crate) use self::store::configured_store;
 
 /// The interval between readiness checks.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -294,6 +280,7 @@ impl Server {
         self.tasks.spawn(membership::run(Arc::clone(broker)));
         self.tasks.spawn(heartbeat::keep_lease(Arc::clone(broker)));
         self.tasks.spawn(partitions::run(Arc::clone(broker)));
+        self.tasks.spawn(failure_detection::run(Arc::clone(broker)));
         self.tasks.spawn(histories::run(Arc::clone(broker)));
         self.tasks.spawn(incarnations::run(Arc::clone(broker)));
         self.tasks.spawn(leader_duties::run(Arc::clone(broker)));
@@ -413,12 +400,9 @@ fn broker(
     let node = NodeId(config.node.id);
     let forwarder = Forwarder::new(Arc::clone(&shards));
     let visibility = Visibility::new(shards.dialer());
-    let cluster = &config.cluster;
-    let reachability = Reachability::new(node, shards.dialer().clone(), cluster.link_timeout());
-    let gap_max = cluster.lease;
     let buffers_max = usize::try_from(config.limits.buffers_max_bytes).unwrap_or(usize::MAX);
-    let lease = Lease::new(cluster.lease, cluster.quorum_lost_after);
-    lease.count_with(&dispatch.members(), node);
+    let liveness = new_liveness(&config, shards.dialer());
+    liveness.lease.count_with(&dispatch.members(), node);
     {
         let shards = Arc::clone(&shards);
         health.watch_fsyncs(move || shards.storage_health().oldest_pending);
@@ -432,13 +416,9 @@ fn broker(
         shards,
         forwarder: Arc::new(forwarder),
         dispatch,
-        lease,
+        liveness,
         health,
-        heard: LastHeard::new(gap_max),
-        answered: LastHeard::new(gap_max),
         reports: PeerReports::default(),
-        reachability,
-        partitions: Partitions::default(),
         histories: Histories::default(),
         provider_keys: ProviderKeys::default(),
         bridges: Bridges::default(),

@@ -43,7 +43,7 @@ pub(super) async fn cluster(
         history_conflicts: history_conflicts(cluster),
         broken_links: broken_links(cluster),
         asked: broker.node.0,
-        has_quorum: broker.lease.is_held(),
+        has_quorum: broker.liveness.lease.is_held(),
         failures_tolerated: Some(tolerance.failures_tolerated()),
         critical_nodes: tolerance.critical_nodes().map(|node| node.0).collect(),
         risks: stalled_nodes(&nodes)
@@ -78,7 +78,7 @@ fn history_conflicts(cluster: &Cluster) -> Vec<HistoryConflict> {
 }
 
 pub(super) fn broken_links(cluster: &Cluster) -> Vec<BrokenLink> {
-    let links = cluster.broker.broken_links().into_iter();
+    let links = cluster.broker.liveness.broken_links().into_iter();
     links
         .map(|link| BrokenLink {
             from: link.from,

@@ -33,7 +33,7 @@ impl Observation {
                 .map(|shard| (shard.id(), (shard.leader(), shard.term())))
                 .collect(),
             live: broker.live_nodes(),
-            has_lease: broker.lease.is_held(),
+            has_lease: broker.liveness.lease.is_held(),
             drain: broker.drain.stage().into(),
             checks: reports
                 .map(|report| (report.name, (report.ok, report.reason)))

@@ -107,7 +107,8 @@ async fn query_all(broker: &Broker) -> BTreeMap<NodeId, StatisticsReply> {
                 let request = crate::base::proto::StatisticsRequest {
                     cluster: broker.config.cluster.name.clone(),
                 };
-                let reply = timeout(broker.lease.duration(), client.statistics(request)).await;
+                let reply =
+                    timeout(broker.liveness.lease.duration(), client.statistics(request)).await;
                 Some((peer, reply.ok()?.ok()?.into_inner()))
             });
     nodes.extend(

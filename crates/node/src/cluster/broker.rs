@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use liveness::Liveness;
 use raft_store::{
     Batch, Command, Forwarder, MemberTable, NodeId, ProposerId, Response, Responses, ShardId,
     Shards, WriteError, encode_command, is_group_queue,
 };
-
 use tokio::sync::watch;
 
 use crate::access::AccessPolicy;
@@ -22,16 +22,12 @@ use crate::cluster::epochs::Epochs;
 use crate::cluster::groups::Groups;
 use crate::cluster::health::Health;
 use crate::cluster::histories::Histories;
-use crate::cluster::last_heard::LastHeard;
-use crate::cluster::lease::Lease;
 use crate::cluster::message_ages::MessageAges;
 use crate::cluster::migration::Migration;
 use crate::cluster::overload::Overload;
-use crate::cluster::partitions::Partitions;
 use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::progress::Stalls;
 use crate::cluster::provider_keys::ProviderKeys;
-use crate::cluster::reachability::Reachability;
 use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::sinks::Sinks;
 use crate::cluster::upgrade::Upgrade;
@@ -60,20 +56,12 @@ pub(crate) struct Broker {
     pub(crate) forwarder: Arc<Forwarder>,
     /// Routes the effects of applied entries to their local receivers.
     pub(crate) dispatch: Arc<Dispatch>,
-    /// This node's right to serve clients.
-    pub(crate) lease: Lease,
+    /// This node's lease, and what it knows about the health of its peers.
+    pub(crate) liveness: Liveness,
     /// The state of the health checks.
     pub(crate) health: Arc<Health>,
-    /// Time since the last heartbeat request or response from each peer.
-    pub(crate) heard: LastHeard,
-    /// Time since each peer last responded to this node's heartbeats.
-    pub(crate) answered: LastHeard,
     /// What the peers report about themselves.
     pub(crate) reports: PeerReports,
-    /// The matrix of working links between nodes.
-    pub(crate) reachability: Reachability,
-    /// How long each link has been broken.
-    pub(crate) partitions: Partitions,
     /// Peers with a different history, and whether this node is excluded as a result.
     pub(crate) histories: Histories,
     /// Queries which changes the peers have seen.
@@ -191,7 +179,7 @@ impl Broker {
 
     /// Returns the current incarnation if this node holds its lease, which is enough to migrate the data.
     pub(crate) fn leased(&self) -> Option<Arc<LocalIncarnation>> {
-        if !self.lease.is_held() {
+        if !self.liveness.lease.is_held() {
             return None;
         }
         self.dispatch
@@ -256,7 +244,7 @@ impl Broker {
     /// granted none of them a lease in that time.
     pub(crate) fn expired_nodes(&self) -> BTreeSet<NodeId> {
         let live = self.live_nodes();
-        let lease = self.lease.duration();
+        let lease = self.liveness.lease.duration();
         let is_long_down =
             |node: &NodeId| !live.contains_key(node) && self.dispatch.down_for(*node) > lease;
         self.members()

@@ -15,6 +15,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use codec::ReasonCode;
+use liveness::LeaseState;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::NodeId;
 use tokio::sync::watch;
@@ -26,7 +27,6 @@ use crate::access::refused::Refused;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
 use crate::cluster::fault_tolerance::QuorumRisk;
-use crate::cluster::lease::LeaseState;
 use crate::config::ShutdownConfig;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
@@ -269,7 +269,10 @@ impl Broker {
                 sleep(CONFIRMATION_POLL_INTERVAL).await;
             }
         };
-        if timeout(self.lease.duration(), confirmed).await.is_err() {
+        if timeout(self.liveness.lease.duration(), confirmed)
+            .await
+            .is_err()
+        {
             tracing::debug!("not all peers have confirmed the drain");
         }
     }
@@ -277,7 +280,7 @@ impl Broker {
     fn is_drain_confirmed(&self, since: Duration) -> bool {
         let has_confirmed = |node: &NodeId| {
             *node == self.node
-                || self.heard.reachable_for(*node).is_zero()
+                || self.liveness.heard.reachable_for(*node).is_zero()
                 || self.reports.has_confirmed_drain(*node, since)
         };
         self.members().members.keys().all(has_confirmed)
@@ -310,7 +313,7 @@ impl Broker {
             since: Instant::now(),
         });
         let left = limit.saturating_sub(started.elapsed());
-        let mut lease = self.lease.watch();
+        let mut lease = self.liveness.lease.watch();
         tokio::select! {
             biased;
             closed = timeout(left, drain.connections.wait()) => if closed.is_err() {

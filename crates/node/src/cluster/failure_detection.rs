@@ -1,21 +1,24 @@
-//! Failure detection: declares incarnations of other nodes down, and propagates that to all shards.
+//! Declares the incarnations down that the [`FailureDetector`] reports, while this node leads shard 0.
 //!
-//! Only the leader of shard 0 declares an incarnation down; the leaders of the other shards copy
-//! the declaration. `NodeDown` names one incarnation and never affects a later one.
+//! The leaders of the other shards copy each declaration (`jobs/declarations.rs`). `NodeDown` names one
+//! incarnation and never affects a later one.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use liveness::{FailureDetector, POLL_INTERVAL, Reason};
 use raft_store::{Command, Incarnation, NodeId, ShardId};
 use tokio::time::timeout;
 use tonic::Status;
 
 use crate::base::proto::RefusesRequest;
+use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::partitions::replicas;
 use crate::cluster::peers::another_cluster;
+use crate::cluster::proposal::propose_as_leader;
 
 /// How long a peer's report that it is draining stays valid, beyond `cluster.node_down_after`.
 const DRAIN_REPORT_GRACE: Duration = Duration::from_secs(10);
@@ -24,43 +27,29 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Timeout for another node to run the same probe. It allows for connecting to that node first.
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Declares peers down that have been silent for `cluster.node_down_after`, or whose host refuses
-/// connections from both this node and another one. `waited` is the time since the last check.
-///
-/// Silence counts only while this node reaches a majority. Otherwise the fault may be its own, and
-/// the declaration would be committed when its links resume.
-pub(crate) async fn declare_silent_nodes_down(broker: &Broker, waited: Duration) {
-    let is_reached = |node: NodeId| node == broker.node || broker.reachability.reaches(node);
-    if !is_majority(&broker.shards.voter_sets(ShardId::ZERO), is_reached) {
-        return;
-    }
-    let live = broker.live_nodes();
-    for peer in broker.peers() {
-        let Some(incarnation) = live.get(&peer).copied() else {
-            continue;
-        };
-        let silent = broker.heard.tick(peer, waited);
-        let dead = silent >= broker.config.cluster.node_down_after
-            || (silent >= broker.beat() * 3 / 2
-                && broker.shards.dialer().is_refused(peer, PROBE_TIMEOUT).await
-                && has_witness(broker, peer).await);
-        if dead {
-            declare_down(broker, peer, incarnation, "silent").await;
+/// Watches the peers until the node stops.
+pub(crate) async fn run(broker: Arc<Broker>) {
+    let mut tick = ticks::every(POLL_INTERVAL);
+    let mut detector = FailureDetector::new(&broker.liveness);
+    loop {
+        tick.tick().await;
+        // An excluded node must not write to its data directory.
+        let leads = broker.leads(ShardId::ZERO) && !broker.histories.is_excluded();
+        let voters = leads.then(|| broker.shards.voter_sets(ShardId::ZERO));
+        for failure in detector.poll(&broker.liveness, &replicas(&broker), voters.as_deref()) {
+            let why = match failure.reason {
+                Reason::MissedHeartbeat if !has_died(&broker, failure.node).await => continue,
+                Reason::MissedHeartbeat | Reason::Silent => "silent",
+                Reason::Partitioned => "partitioned from the majority",
+            };
+            declare_down(&broker, failure.node, failure.incarnation, why).await;
         }
     }
 }
 
-/// Returns whether the nodes that `includes` selects are a majority in every set of voters.
-fn is_majority(voter_sets: &[BTreeSet<NodeId>], includes: impl Fn(NodeId) -> bool) -> bool {
-    let included = |voters: &BTreeSet<NodeId>| voters.iter().filter(|it| includes(**it)).count();
-    (voter_sets.iter()).all(|voters| 2 * included(voters) > voters.len())
-}
-
-/// Declares nodes down that are partitioned from the majority (`partitions.rs`).
-pub(crate) async fn declare_partitioned_nodes_down(broker: &Broker) {
-    for (node, incarnation) in broker.partitioned_incarnations() {
-        declare_down(broker, node, incarnation, "partitioned from the majority").await;
-    }
+/// Returns whether a peer's host refuses connections from both this node and another one.
+async fn has_died(broker: &Broker, peer: NodeId) -> bool {
+    broker.shards.dialer().is_refused(peer, PROBE_TIMEOUT).await && has_witness(broker, peer).await
 }
 
 async fn declare_down(broker: &Broker, node: NodeId, incarnation: Incarnation, why: &str) {
@@ -112,45 +101,4 @@ pub(crate) async fn probe_as_witness(
     let node = node.filter(|node| broker.is_member(*node));
     let node = node.ok_or_else(|| Status::invalid_argument("unknown node ID"))?;
     Ok(broker.shards.dialer().is_refused(node, PROBE_TIMEOUT).await)
-}
-
-/// Copies the `NodeDown` declarations of shard 0 to another shard that this node leads.
-pub(crate) async fn copy_declarations(broker: &Broker, shard: ShardId) {
-    let (Some(zero), Some(replica)) = (
-        broker.shards.shard(ShardId::ZERO),
-        broker.shards.shard(shard),
-    ) else {
-        return;
-    };
-    if shard == ShardId::ZERO {
-        return;
-    }
-    let declared = zero.overview().incarnations.clone();
-    let known = replica.overview().incarnations.clone();
-    let is_new = |node: NodeId, incarnation: Incarnation| {
-        !known.iter().any(|(known_node, newest, down)| {
-            *known_node == node && (*newest > incarnation || (*newest == incarnation && *down))
-        })
-    };
-    let commands: Vec<Command> = declared
-        .into_iter()
-        .filter(|(node, incarnation, down)| *down && is_new(*node, *incarnation))
-        .map(|(node, incarnation, _)| Command::NodeDown { node, incarnation })
-        .collect();
-    propose_as_leader(broker, shard, &commands).await;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_majority_is_needed_in_both_sets_while_the_voters_change() {
-        let sets = [[1, 2, 3], [3, 4, 5]].map(|ids| BTreeSet::from(ids.map(NodeId)));
-        let of = |sets, ids: &[u16]| is_majority(sets, |node| ids.contains(&node.0));
-        assert!(of(&sets[..1], &[1, 2]));
-        assert!(!of(&sets[..1], &[1, 4]));
-        assert!(!of(&sets, &[1, 2, 3]));
-        assert!(of(&sets, &[1, 3, 4]));
-    }
 }

@@ -70,18 +70,20 @@ impl Broker {
     /// Returns which of the counted nodes are available.
     pub(crate) fn fault_tolerance(&self) -> FaultTolerance {
         let live = self.live_nodes();
-        let leaving = self.reports.draining(self.lease.duration());
+        let leaving = self.reports.draining(self.liveness.lease.duration());
         let is_available = |node: &NodeId| {
             let responds = if *node == self.node {
-                self.lease.is_held() && !self.is_impaired() && self.drain.stage() == Stage::Serving
+                self.liveness.lease.is_held()
+                    && !self.is_impaired()
+                    && self.drain.stage() == Stage::Serving
             } else {
-                !self.heard.reachable_for(*node).is_zero()
+                !self.liveness.heard.reachable_for(*node).is_zero()
                     && self.shards.dialer().failing_for(*node).is_none()
                     && !leaving.contains(node)
                     && !self.reports.is_starting(*node)
                     && !self.reports.is_impaired(*node)
             };
-            responds && live.contains_key(node) && !self.is_outside(*node)
+            responds && live.contains_key(node) && !self.liveness.is_outside(*node)
         };
         let (available, unavailable) = self.members().counted().partition(is_available);
         FaultTolerance {

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use liveness::Seen;
 use raft_store::{Shard, ShardId};
 use tokio::time::{Instant, timeout};
 
@@ -24,7 +25,6 @@ use crate::cluster::broker::Broker;
 use crate::cluster::forwarding::forwarded;
 use crate::delivery::former_wills::Waiting;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::seen::Seen;
 
 /// How long a client waits for a peer that lags without being declared down, as a multiple of
 /// `node_down_after`. That peer then keeps the client's live messages until it has delivered the will.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use codec::{ClientId, TopicName};
+use liveness::{Change, Seen};
 use lru::LruCache;
 use parking_lot::Mutex;
 use raft_store::{Machine, ShardId, Shards};
@@ -11,7 +12,6 @@ use tokio::time::Instant;
 
 use crate::delivery::newest::Key;
 use crate::delivery::routes::RouteMap;
-use crate::delivery::seen::{Change, Seen};
 
 /// A publisher looks for its rejection within a few commits, in which far fewer occur.
 const REJECTIONS_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");

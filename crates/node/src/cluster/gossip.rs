@@ -9,6 +9,7 @@ use tonic::Status;
 
 use crate::base::proto::{CommittedEntry, Gossip, Serving};
 use crate::cluster::broker::Broker;
+use crate::cluster::encoding::{report_from_proto, report_to_proto};
 use crate::cluster::migration::SERVING_VERSION_MIN;
 
 /// Builds the gossip that this node sends to a peer.
@@ -37,7 +38,13 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
             Provenance::Unknown | Provenance::Known(_) => 0,
         },
         committed: committed.collect(),
-        reports: broker.reachability.reports(),
+        reports: broker
+            .liveness
+            .reachability
+            .reports()
+            .into_iter()
+            .map(report_to_proto)
+            .collect(),
         serving: broker.leased().map(|_| Serving {
             has_capacity: !broker.is_under_pressure()
                 && broker.health.is_ready()
@@ -98,9 +105,15 @@ pub(crate) fn receive(broker: &Broker, peer: NodeId, gossip: Gossip) {
         .reports
         .record_responsiveness(peer, gossip.is_impaired, round_trip);
     broker.reports.record_serving(peer, gossip.serving);
+    let reports = gossip
+        .reports
+        .iter()
+        .filter_map(report_from_proto)
+        .collect();
     let members = broker.members();
     let is_member = |node| members.members.contains_key(&node);
     broker
+        .liveness
         .reachability
-        .receive(peer, gossip.process, gossip.reports, is_member);
+        .receive(peer, gossip.process, reports, is_member);
 }

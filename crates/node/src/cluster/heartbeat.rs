@@ -3,34 +3,28 @@
 
 mod reply;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_store::{Incarnation, NodeId, PeerChannel, ShardId};
+use liveness::{Grant, RENEW_INTERVAL, Seen};
+use raft_store::{Incarnation, NodeId, PeerChannel};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-pub(crate) use self::reply::reply;
-use crate::base::clock;
 use crate::base::proto::peers_client::PeersClient;
-use crate::base::proto::{
-    AnnouncedReply, AnnouncedRequest, Grant, HeartbeatReply, HeartbeatRequest,
-};
-use crate::base::ticks;
+use crate::base::proto::{AnnouncedReply, AnnouncedRequest, HeartbeatReply, HeartbeatRequest};
+use crate::base::{clock, ticks};
 use crate::cluster::broker::Broker;
 use crate::cluster::drain::Stage;
+use crate::cluster::encoding::grant_from_proto;
 use crate::cluster::gossip;
-use crate::cluster::lease::PeerClock;
 use crate::cluster::peers::announcements;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::seen::Seen;
 use crate::metrics::count;
 
-/// Interval at which the lease is reevaluated between responses, because the changes that it was
-/// waiting for may have been applied.
-const RENEW_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) use self::reply::reply;
+
 /// The delay of an extra heartbeat after a link has come up; it bounds their rate.
 const EXTRA_DELAY: Duration = Duration::from_millis(20);
 /// Fills a jumbo frame. A path that drops large packets stalls proposals and entries, so it must
@@ -45,13 +39,14 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
     let mut padded_at = None;
     loop {
         // Created first, so that a link that comes up during the heartbeat is not missed.
-        let link_up = broker.reachability.link_up.notified();
+        let link_up = broker.liveness.reachability.link_up.notified();
         let local = broker.dispatch.incarnation();
-        let is_padded = padded_at
-            .is_none_or(|at| clock::now().saturating_sub(at) >= 2 * broker.lease.duration());
+        let is_padded = padded_at.is_none_or(|at| {
+            clock::now().saturating_sub(at) >= 2 * broker.liveness.lease.duration()
+        });
         let request = request(&broker, local.as_deref(), is_padded);
         let responded = beat(&broker, local.as_deref(), peer, &mut client, request).await;
-        if broker.reachability.is_failing(peer) {
+        if broker.liveness.reachability.is_failing(peer) {
             padded_at = None;
         } else if is_padded {
             padded_at = Some(clock::now());
@@ -90,12 +85,12 @@ async fn exchange(
     peer: NodeId,
     client: &mut PeersClient<PeerChannel>,
 ) -> Result<HeartbeatReply, Status> {
-    let reply = timeout(broker.lease.duration(), client.heartbeat(request)).await;
+    let reply = timeout(broker.liveness.lease.duration(), client.heartbeat(request)).await;
     let mut reply = reply
         .map_err(|_elapsed| Status::deadline_exceeded("timeout"))??
         .into_inner();
     let gossip = gossip::check(broker, peer, reply.gossip.take())?;
-    broker.reachability.responded(peer, gossip.process);
+    broker.liveness.reachability.responded(peer, gossip.process);
     gossip::receive(broker, peer, gossip);
     Ok(reply)
 }
@@ -114,60 +109,38 @@ async fn beat(
         Ok(reply) => reply,
         Err(status) => {
             tracing::debug!(%peer, %status, "heartbeat failed");
-            broker.reachability.failed(peer);
+            broker.liveness.reachability.failed(peer);
             return false;
         }
     };
     broker
         .responsiveness
         .record(peer, clock::now().saturating_sub(sent));
-    let grant = reply.grant();
-    if matches!(grant, Grant::Granted | Grant::NotReady) {
-        broker.heard.heard(peer);
-        broker.answered.heard(peer);
-        broker.reports.record_starting(peer, reply.incarnation == 0);
+    let is_starting = reply.incarnation == 0;
+    let (grant, seen) = (grant_from_proto(reply), broker.dispatch.routes.seen());
+    broker.liveness.on_reply(peer, sent, &grant, &seen);
+    if matches!(grant, Grant::Granted(_) | Grant::NotReady(_)) {
+        broker.reports.record_starting(peer, is_starting);
         if announces_drain {
             broker.reports.record_drain_confirmed(peer, sent);
         }
     }
     match (grant, local) {
-        (Grant::Granted, Some(local)) => {
+        (Grant::Granted(terms), Some(local)) => {
             count::peer_rtt(peer.0, clock::now().saturating_sub(sent));
-            for node in extend_lease(broker, peer, sent, reply) {
+            renew(broker);
+            for node in missing_announcements(&terms.needed, &seen) {
                 fetch_announcements(broker, local, node, client).await;
             }
             true
         }
-        (Grant::Over, Some(local)) => {
+        (Grant::DeclaredDown, Some(local)) => {
             tracing::warn!(%peer, "peer reports that this node was declared down");
             local.ended.cancel();
             true
         }
-        (Grant::NotReady | Grant::NoIncarnation, _) | (_, None) => false,
+        (Grant::NotReady(_) | Grant::NoIncarnation, _) | (_, None) => false,
     }
-}
-
-/// Counts a reply toward the lease. Returns the nodes whose announcements this node lacks.
-fn extend_lease(
-    broker: &Broker,
-    peer: NodeId,
-    sent: Duration,
-    reply: HeartbeatReply,
-) -> Vec<NodeId> {
-    let clock = PeerClock {
-        incarnation: Incarnation(reply.incarnation),
-        sent,
-        time: Duration::from_millis(reply.clock_ms),
-    };
-    broker.lease.compare(peer, clock);
-    broker
-        .lease
-        .record_granted(peer, Duration::from_millis(reply.lease_ms));
-    let (needed, seen) = (seen_from_proto(reply), broker.dispatch.routes.seen());
-    let missing = missing_announcements(&needed, &seen);
-    broker.lease.record_response(peer, sent, needed, &seen);
-    renew(broker);
-    missing
 }
 
 /// Reevaluates the lease at short intervals until the node stops.
@@ -186,8 +159,11 @@ fn renew(broker: &Broker) {
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
     let seen = broker.dispatch.routes.seen();
     // Read the members after `seen`, so that the majority reflects every change in `seen`.
-    broker.lease.count_with(&broker.members(), broker.node);
-    broker.lease.renew(&seen, ready);
+    broker
+        .liveness
+        .lease
+        .count_with(&broker.members(), broker.node);
+    broker.liveness.lease.renew(&seen, ready);
 }
 
 /// Returns the nodes for which the peer has newer announcements than this node.
@@ -217,7 +193,8 @@ async fn fetch_announcements(
     let request = AnnouncedRequest {
         node: u32::from(node.0),
     };
-    let Ok(Ok(reply)) = timeout(broker.lease.duration(), client.announced(request)).await else {
+    let Ok(Ok(reply)) = timeout(broker.liveness.lease.duration(), client.announced(request)).await
+    else {
         return;
     };
     let AnnouncedReply {
@@ -238,21 +215,5 @@ async fn fetch_announcements(
                 .announced_all(node, position, filters);
         }
         Err(error) => tracing::error!(%node, %error, "received invalid announcements from a peer"),
-    }
-}
-
-fn seen_from_proto(reply: HeartbeatReply) -> Seen {
-    let subscription_index: BTreeMap<ShardId, u64> =
-        (0..).map(ShardId).zip(reply.subscription_index).collect();
-    let announced = reply.announced.into_iter().filter_map(|position| {
-        let node = u16::try_from(position.node).ok()?;
-        Some((
-            NodeId(node),
-            (Incarnation(position.incarnation), position.number),
-        ))
-    });
-    Seen {
-        subscription_index,
-        announced: announced.collect(),
     }
 }

@@ -4,16 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use liveness::IncarnationId;
 use raft_store::{Command, Incarnation, NodeId, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::base::clock;
 use crate::cluster::broker::{Broker, incarnation_of};
-use crate::cluster::former_wills;
 use crate::cluster::health::Check;
-use crate::cluster::{Reminder, migration};
-use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
+use crate::cluster::partitions::why_partitioned;
+use crate::cluster::{Reminder, former_wills, migration};
+use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
 
 /// Delay between attempts to start an incarnation.
@@ -41,7 +42,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             &broker.forwarder,
             &broker.pressure.budget,
         );
-        broker.lease.reset();
+        broker.liveness.lease.reset();
         broker.dispatch.set_incarnation(Some(Arc::clone(&local)));
         broker.dispatch.connect(&local);
         local.tasks.spawn(former_wills::release(
@@ -68,7 +69,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             () = clock::watch_forward_steps(|| local.registry.announce()) => {}
         }
         local.registry.announce();
-        broker.lease.reset();
+        broker.liveness.lease.reset();
         local.tasks.close();
         local.tasks.wait().await;
         broker.dispatch.set_incarnation(None);
@@ -78,7 +79,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 /// Tells the connections when the lease, the drain stage or the policy changes, so that none of them
 /// waits on a list that all share. Never returns.
 async fn announce_changes(broker: &Broker, local: &LocalIncarnation) {
-    let (mut lease, mut stage) = (broker.lease.watch(), broker.drain.watch());
+    let (mut lease, mut stage) = (broker.liveness.lease.watch(), broker.drain.watch());
     let mut access = broker.dispatch.access.subscribe();
     loop {
         local.registry.announce();
@@ -95,7 +96,7 @@ async fn announce_changes(broker: &Broker, local: &LocalIncarnation) {
 async fn begin(broker: &Broker) -> Incarnation {
     // A new log must first receive all data and become a voter in every shard.
     while !broker.shards.votes_everywhere() {
-        let is_missing = |peer: &NodeId| broker.heard.reachable_for(*peer).is_zero();
+        let is_missing = |peer: &NodeId| broker.liveness.heard.reachable_for(*peer).is_zero();
         let missing: Vec<NodeId> = broker.peers().into_iter().filter(is_missing).collect();
         let mut reason =
             "this node has a new log and is copying shard data from its peers".to_owned();
@@ -152,7 +153,7 @@ fn may_begin(broker: &Broker) -> bool {
         return false;
     }
     broker.health.pass(Check::Membership);
-    let partitioned = broker.why_partitioned();
+    let partitioned = why_partitioned(broker);
     partitioned
         .inspect(|reason| broker.health.fail(Check::CaughtUp, reason))
         .is_none()

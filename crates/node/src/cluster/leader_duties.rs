@@ -1,4 +1,4 @@
-//! The periodic work of a shard leader: failure detection, session expiry, advancing shard time,
+//! The periodic work of a shard leader: copying node-down declarations, session expiry, advancing shard time,
 //! raising the cluster version, lifting fences, and recording the shared subscription strategies,
 //! the storage layout and the queue limits.
 
@@ -6,34 +6,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{BATCH_FORMAT, Command, ProposerId, Response, Responses, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Response, ShardId};
 
-use crate::base::clock;
-use crate::base::ticks;
-use crate::cluster::broker::{Broker, unnumbered};
-use crate::cluster::failure_detection::{
-    copy_declarations, declare_partitioned_nodes_down, declare_silent_nodes_down,
-};
-use crate::cluster::fences;
+use crate::base::{clock, ticks};
+use crate::cluster::broker::Broker;
+use crate::cluster::declarations::copy_declarations;
+use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::queue_limits::log_queue_limits;
 use crate::cluster::session_expiry::expire_sessions;
 use crate::cluster::steps::log_layout;
-use crate::cluster::upgrade;
+use crate::cluster::{fences, upgrade};
 use crate::metrics::CLUSTER_VERSION;
 
 /// Interval between rounds of leader duties.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// At most this much of the time between two rounds counts as silence of a peer.
+/// At most this much of the time between two rounds counts as time in which this node has served.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Runs the duties for the shards that this node currently leads, until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let mut tick = ticks::every(POLL_INTERVAL);
-    let mut led_zero = false;
     let mut polled = clock::now();
     loop {
         tick.tick().await;
-        // Do not count a pause of this node as silence of its peers.
         let waited = clock::now().saturating_sub(polled).min(PAUSE_MAX);
         polled = clock::now();
         // An excluded node must not write to its data directory.
@@ -42,15 +37,6 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         }
         if broker.serving().is_some() {
             (broker.shards.iter()).for_each(|shard| shard.count_served(waited));
-        }
-        let leads_zero = broker.leads(ShardId::ZERO);
-        if leads_zero && !led_zero {
-            broker.heard.reset();
-        }
-        led_zero = leads_zero;
-        if leads_zero {
-            declare_silent_nodes_down(&broker, waited).await;
-            declare_partitioned_nodes_down(&broker).await;
         }
         fences::lift(&broker).await;
         raise_version(&broker).await;
@@ -126,22 +112,4 @@ async fn log_strategies(broker: &Broker, shard: ShardId) {
     {
         tracing::info!(%shard, strategy = %wanted, "shared subscription strategy changed");
     }
-}
-
-/// Proposes commands that are safe to repeat. A failure is logged, and the caller retries in its
-/// next round. They are never forwarded: a node that has lost the lead decided from an outdated view.
-pub(crate) async fn propose_as_leader(
-    broker: &Broker,
-    shard: ShardId,
-    commands: &[Command],
-) -> Responses {
-    if commands.is_empty() {
-        return Responses::default();
-    }
-    let batch = unnumbered(ProposerId::Idempotent, commands);
-    let written = broker.forwarder.send_as_leader(shard, &batch).await;
-    written.unwrap_or_else(|error| {
-        tracing::debug!(%shard, %error, "leader proposal failed; retrying");
-        Responses::default()
-    })
 }

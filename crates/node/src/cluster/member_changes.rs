@@ -88,7 +88,8 @@ impl Broker {
             self.check_single_node(added)?;
         }
         let is_up = |node: NodeId| {
-            node == self.node || (self.is_responding(node) && !self.reachability.is_failing(node))
+            node == self.node
+                || (self.is_responding(node) && !self.liveness.reachability.is_failing(node))
         };
         for peer in added {
             let (node, address) = (NodeId(peer.id), peer.address.to_string());
@@ -152,7 +153,7 @@ impl Broker {
         let rest: Vec<NodeId> = rest.map(|(node, _)| *node).collect();
         let is_up = |node: &&NodeId| {
             (**node == self.node || self.is_responding(**node))
-                && !self.reachability.is_stalled(**node)
+                && !self.liveness.reachability.is_stalled(**node)
         };
         let up = rest.iter().filter(is_up).count();
         if rest.is_empty() {

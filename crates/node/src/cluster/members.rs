@@ -18,16 +18,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use liveness::Seen;
 use raft_store::{Command, Member, MemberTable, NodeId, SetMembers, ShardId};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::drain::Stage;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::visibility::members_seen;
 use crate::cluster::{heartbeat, peer_probe};
-use crate::delivery::seen::Seen;
 
 /// Interval at which a membership change is advanced.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -153,7 +153,7 @@ async fn advance(broker: &Broker, members: &MemberTable) {
         } else {
             broker.is_responding(*node) && !broker.reports.is_starting(*node)
         };
-        live.contains_key(node) && is_healthy && !broker.reachability.is_stalled(*node)
+        live.contains_key(node) && is_healthy && !broker.liveness.reachability.is_stalled(*node)
     };
     let which = |predicate: &dyn Fn(&NodeId) -> bool| {
         let nodes = members.members.keys().copied();
@@ -164,7 +164,7 @@ async fn advance(broker: &Broker, members: &MemberTable) {
         vote: which(&|node| broker.shards.voted_in(*node) == shards),
         are_ready: which(&is_ready),
         are_live: live.keys().copied().collect(),
-        are_drained: which(&|node| broker.reachability.is_drained(*node)),
+        are_drained: which(&|node| broker.liveness.reachability.is_drained(*node)),
         have_replicas: which(&|node| broker.shards.has_logs_of(*node)),
     };
     let zero = broker.shards.shard(ShardId::ZERO);
@@ -227,7 +227,7 @@ fn may_retire(broker: &Broker) -> bool {
 impl Broker {
     /// Returns whether `node` currently responds to this node's heartbeats.
     pub(crate) fn is_responding(&self, node: NodeId) -> bool {
-        !self.answered.reachable_for(node).is_zero()
+        !self.liveness.responded.reachable_for(node).is_zero()
     }
 
     /// Returns whether this node is being removed or has been removed.

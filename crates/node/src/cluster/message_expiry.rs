@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::ticks::{self, Rest};
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::proposal::propose_as_leader;
 
 /// Minimum interval between passes over all sessions.
 const PASS_INTERVAL: Duration = Duration::from_secs(2);

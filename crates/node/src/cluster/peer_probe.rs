@@ -21,8 +21,8 @@ use super::Reminder;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
 use crate::cluster::join;
-use crate::cluster::leader_duties::propose_as_leader;
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
+use crate::cluster::proposal::propose_as_leader;
 use crate::metrics::MEMBER_REPLACEMENTS_TOTAL;
 
 /// Interval between probes of an unresponsive peer.
@@ -109,8 +109,8 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
 /// Returns whether heartbeats show that the peer is at its known address and has this history.
 fn is_healthy(broker: &Broker, peer: NodeId) -> bool {
     broker.is_responding(peer)
-        && broker.lease.is_held()
-        && !broker.reachability.is_failing(peer)
+        && broker.liveness.lease.is_held()
+        && !broker.liveness.reachability.is_failing(peer)
         && !broker.shards.history().refuses(peer)
         && broker.histories.observations().foreign(peer).is_none()
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use codec::{ClientId, TopicFilter};
 use futures::Stream;
+use liveness::{Change, IncarnationId, Seen};
 use raft_store::{Incarnation, NodeId, ShardId, refuse_peer};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -25,10 +26,9 @@ use crate::base::proto::{
 };
 use crate::cluster::broker::Broker;
 use crate::cluster::{failure_detection, former_wills, heartbeat, statistics};
-use crate::delivery::incarnation::{IncarnationId, LocalIncarnation};
+use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::received::ReceivedItems;
 use crate::delivery::routes::Announcements;
-use crate::delivery::seen::{Change, Seen};
 
 /// The status message for a call from or to an incarnation that has ended.
 pub(super) const OVER: &str = "this incarnation was declared down";
@@ -193,7 +193,7 @@ impl Peers for PeerService {
         Ok(Response::new(AwaitSeenReply {
             seen,
             long_over,
-            lease_ms: self.broker.lease.duration_ms(),
+            lease_ms: self.broker.liveness.lease.duration_ms(),
             idle: !self.incarnation().is_ok_and(|local| local.is_ready()),
         }))
     }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use raft_store::{Command, Response, ShardId};
+use raft_store::{Command, ProposerId, Response, Responses, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::cluster::broker::{Broker, unnumbered};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
 
@@ -34,4 +35,22 @@ pub(crate) async fn propose(
         Some(Ok(Ok(response))) => Ok(response),
         Some(Ok(Err(_)) | Err(_)) | None => Err(NoResponse(shard)),
     }
+}
+
+/// Proposes commands that are safe to repeat. A failure is logged, and the caller retries in its
+/// next round. They are never forwarded: a node that has lost the lead decided from an outdated view.
+pub(crate) async fn propose_as_leader(
+    broker: &Broker,
+    shard: ShardId,
+    commands: &[Command],
+) -> Responses {
+    if commands.is_empty() {
+        return Responses::default();
+    }
+    let batch = unnumbered(ProposerId::Idempotent, commands);
+    let written = broker.forwarder.send_as_leader(shard, &batch).await;
+    written.unwrap_or_else(|error| {
+        tracing::debug!(%shard, %error, "leader proposal failed; retrying");
+        Responses::default()
+    })
 }

@@ -4,7 +4,7 @@
 use raft_store::{Command, QueueLimits, Response, ShardId};
 
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::proposal::propose_as_leader;
 use crate::config::QueueStorage;
 
 /// Proposes the current limits of a shard that this node leads, if the log has other ones.

@@ -21,9 +21,9 @@ use raft_store::{Command, NodeId, ShardId};
 use self::writes::Writes;
 use crate::base::clock;
 use crate::cluster::broker::Broker;
+use crate::cluster::disk_speed::{is_stalled, slow_write};
 use crate::cluster::health::Check;
 use crate::cluster::migration;
-use crate::cluster::partitions::{is_stalled, slow_write};
 use crate::delivery::waiter::CommandWaiter;
 
 /// A round trip or write is the shortest of this period, so that load does not count as slowness.
@@ -180,7 +180,7 @@ impl Responsiveness {
 impl Broker {
     /// Returns whether a majority cannot depend on this node, although it may respond.
     pub(crate) fn is_impaired(&self) -> bool {
-        let has_lost_lease = self.lease.losses() > 0 && !self.lease.is_held();
+        let has_lost_lease = self.liveness.lease.losses() > 0 && !self.liveness.lease.is_held();
         has_lost_lease || self.responsiveness.judge.lock().impairment().is_some()
     }
 
@@ -202,7 +202,7 @@ impl Broker {
             write: self.measure_writes(),
             slow_write: slow_write(self),
             response_max: cluster.election_timeout.1 * ROUND_TRIP_PERCENT_MAX / 100,
-            lease_losses: self.lease.losses(),
+            lease_losses: self.liveness.lease.losses(),
             is_stalled: is_stalled(self),
         };
         let mut judge = self.responsiveness.judge.lock();

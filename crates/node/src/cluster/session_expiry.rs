@@ -4,7 +4,7 @@
 use raft_store::{Command, Response, ShardId};
 
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::proposal::propose_as_leader;
 use crate::metrics::count;
 
 /// Maximum number of expiries proposed in one round.

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::Utf8;
+use liveness::Seen;
 use raft_store::{Command, Response, SettingChange, Settings, ShardId};
 use tokio::time::{sleep, timeout};
 
-use crate::access;
 use crate::access::users::{self, ClusterUser};
+use crate::access::{self};
 use crate::base::audit;
 use crate::cluster::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::proposal::propose;
 use crate::config::FirstUser;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::seen::Seen;
 use crate::trace;
 
 /// Timeout of a settings change.

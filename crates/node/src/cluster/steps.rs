@@ -12,7 +12,7 @@ use raft_store::{Command, Feature, Layout, Response, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::proposal::propose_as_leader;
 
 /// Delay while this node cannot propose a step that is needed.
 const RETRY_DELAY: Duration = Duration::from_millis(25);

@@ -49,7 +49,7 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
         .reports
         .common_format(broker.peers().into_iter(), config.node_down_after);
     // A node that was just stopped may be about to be rolled back.
-    let is_failing = |peer| broker.reachability.is_failing(peer);
+    let is_failing = |peer| broker.liveness.reachability.is_failing(peer);
     let grace = if broker.peers().into_iter().any(is_failing) {
         Duration::MAX
     } else {
@@ -106,10 +106,10 @@ impl Broker {
     /// because the report of a member that has just stopped is still fresh.
     async fn silent_peers(&self) -> Vec<NodeId> {
         let since = clock::now();
-        let deadline = since + 2 * self.reachability.timeout();
+        let deadline = since + 2 * self.liveness.reachability.timeout();
         loop {
             let mut silent = self.peers();
-            silent.retain(|peer| !self.reachability.has_responded_since(*peer, since));
+            silent.retain(|peer| !self.liveness.reachability.has_responded_since(*peer, since));
             if silent.is_empty() || clock::now() >= deadline {
                 return silent.into_iter().collect();
             }
@@ -140,7 +140,7 @@ impl Broker {
         let waits_for = version(self).waits_for;
         let fresh = self.config.cluster.node_down_after;
         let runs = |peer: &NodeId| {
-            self.reachability.reaches(*peer)
+            self.liveness.reachability.reaches(*peer)
                 || self.reports.common_format([*peer].into_iter(), fresh) > 0
         };
         let (outdated, down): (Vec<_>, Vec<_>) = waits_for.into_iter().partition(runs);

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use liveness::{Change, Seen};
 use raft_store::{Dialer, NodeId, PeerChannel, PerPeer};
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +22,7 @@ use crate::base::proto::{AnnouncementPosition, AwaitSeenReply, AwaitSeenRequest,
 use crate::cluster::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
-use crate::delivery::seen::{Change, Seen, VisibleWaiter};
+use crate::delivery::seen::VisibleWaiter;
 
 /// Delay before a failed query to a peer is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -75,7 +76,7 @@ impl Visibility {
         let mut seen = usize::from(counts(&broker.node));
         let mut expired = broker.expired_nodes();
         let mut down = BTreeSet::new();
-        let mut lease = broker.lease.duration();
+        let mut lease = broker.liveness.lease.duration();
         while seen < broker.majority() {
             match queries.next().await {
                 Some((peer, outcome)) => {
@@ -121,8 +122,11 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
             .clients(broker)
             .into_iter()
             .map(|(peer, mut client)| async move {
-                let reply =
-                    timeout(broker.lease.duration(), client.await_seen(to_proto(needed))).await;
+                let reply = timeout(
+                    broker.liveness.lease.duration(),
+                    client.await_seen(to_proto(needed)),
+                )
+                .await;
                 Some((peer, reply.ok()?.ok()?.into_inner())).filter(|(_, reply)| reply.seen)
             });
     let replies: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
@@ -150,7 +154,7 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
         let leases = replies
             .iter()
             .map(|(_, reply)| Duration::from_millis(reply.lease_ms));
-        sleep(leases.fold(broker.lease.duration(), Duration::max)).await;
+        sleep(leases.fold(broker.liveness.lease.duration(), Duration::max)).await;
     }
     broker.members().change == members.change
 }
@@ -271,7 +275,7 @@ async fn query_until(
             return None;
         }
         let call = client.await_seen(request.clone());
-        match timeout(broker.lease.duration(), call).await {
+        match timeout(broker.liveness.lease.duration(), call).await {
             Ok(Ok(reply)) if is_enough(reply.get_ref()) => return Some(reply.into_inner()),
             Ok(Ok(_)) => {}
             Ok(Err(_)) | Err(_) => sleep(RETRY_DELAY).await,

@@ -40,7 +40,7 @@ const KEPT: &[(&str, &str)] = &[
     ("node::cluster::incarnations", "node::members"),
     ("node::cluster::join", "node::cluster::entrance"),
     ("node::cluster::leader_duties", "node::members"),
-    ("node::cluster::lease", "node::lease"),
+    ("liveness::lease", "node::lease"),
     ("node::cluster::session_purge", "node::admin::sessions"),
     ("node::cluster::outbox", "node::outbox"),
     ("node::cluster::overload", "node::overload"),

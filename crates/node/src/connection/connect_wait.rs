@@ -134,14 +134,14 @@ impl Arrival {
     /// # Errors
     /// The deadline has passed, or the node is not expected to serve soon.
     async fn served(&self, broker: &Broker) -> Result<Arc<LocalIncarnation>, Refused> {
-        let mut lease = broker.lease.watch();
+        let mut lease = broker.liveness.lease.watch();
         loop {
             if let Some(local) = broker.serving() {
                 return Ok(local);
             }
             broker.drain.admit()?;
             let now = Instant::now();
-            if now >= self.deadline || !broker.lease.is_expected() {
+            if now >= self.deadline || !broker.liveness.lease.is_expected() {
                 return Err(UNAVAILABLE);
             }
             let until = self.deadline.min(now + POLL_INTERVAL);

@@ -69,7 +69,7 @@ impl Connection {
     pub(super) fn take_mail(&mut self) -> Result<(), End> {
         self.collect_mail();
         // Check the lease and the policy afterward, so that they are newer than the mail.
-        if !self.broker.lease.is_held() {
+        if !self.broker.liveness.lease.is_held() {
             for piece in self
                 .inbox
                 .mail

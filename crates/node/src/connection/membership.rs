@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{PublishHeader, Qos, TopicFilter, TopicForm, encoded_publish_len};
+use liveness::Change;
 use raft_store::{Feature, GroupCommand, Machine, Shard, ShardId};
 use session::group::{Borrower, Loan, MemberId, Outcome, Status, grant_of, suspended};
 use session::internal::Turns;
@@ -18,7 +19,6 @@ use crate::connection::Connection;
 use crate::connection::deliver::at_most_once;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
-use crate::delivery::seen::Change;
 use crate::delivery::stamp;
 use crate::metrics::causes::CloseCause;
 

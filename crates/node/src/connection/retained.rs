@@ -237,7 +237,7 @@ impl Connection {
     /// read waits for instead.
     fn continue_oldest_read(&mut self, turn: Turn) -> Result<Option<ReadWait>, End> {
         let oldest = self.retained.next_read();
-        let Some(oldest) = oldest.filter(|_| self.broker.lease.is_held()) else {
+        let Some(oldest) = oldest.filter(|_| self.broker.liveness.lease.is_held()) else {
             return Ok(Some(ReadWait::Cluster));
         };
         if self.inbox.is_saturated() {

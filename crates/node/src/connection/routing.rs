@@ -93,7 +93,7 @@ impl Connection {
         if let Some(accepted) = self
             .routing
             .waiting
-            .take_if(|_| self.broker.lease.is_held())
+            .take_if(|_| self.broker.liveness.lease.is_held())
         {
             self.send_in_order(*accepted);
         }

@@ -8,7 +8,10 @@ use std::mem;
 use std::sync::Arc;
 
 use codec::{Packet, PacketId, Qos, ReasonCode, RetainHandling, Suback, Subscribe, TopicFilter};
-use raft_store::{Command, Response, group_queue_id, model::command};
+use liveness::Change;
+use pending::Pending;
+use raft_store::model::command;
+use raft_store::{Command, Response, group_queue_id};
 use session::group::suspended;
 use session::{Input, Subscription};
 
@@ -18,13 +21,11 @@ use crate::base::clock;
 use crate::base::warning_limit::WarningLimit;
 use crate::cluster::overload::{Request, SessionKind};
 use crate::cluster::visibility::wait_until_seen;
-use crate::connection::Connection;
 use crate::connection::end::End;
-use crate::connection::reason_string;
 use crate::connection::refusal::{NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS};
 use crate::connection::retained::FilterRead;
 use crate::connection::session_store::SessionStore;
-use crate::delivery::seen::Change;
+use crate::connection::{Connection, reason_string};
 use crate::metrics::causes::{LossCause, Row};
 use crate::metrics::count::{self, AclAction};
 
@@ -33,7 +34,6 @@ mod pending;
 mod permits;
 mod unsubscribe;
 
-use pending::Pending;
 pub(super) use pending::{PendingSubscriptions, filter_bytes};
 
 /// How many more filters than `mqtt.subscriptions_max` may wait for their retained messages. A read

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{ClientId, TopicFilter};
+use liveness::IncarnationId;
 use parking_lot::Mutex;
 use raft_store::{
     Command, ConnectionId, Dialer, Epoch, Forwarder, Holder, Incarnation, MemberTable, NodeId,
@@ -24,15 +25,6 @@ use crate::delivery::registry::Registry;
 use crate::delivery::routes::{Announcements, RouteMap};
 use crate::delivery::seen::AwaitingSeen;
 use crate::delivery::waiter::CommandWaiter;
-
-/// Identifies one incarnation of one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct IncarnationId {
-    /// The node that this is an incarnation of.
-    pub(crate) node: NodeId,
-    /// Which of the node's incarnations it is.
-    pub(crate) incarnation: Incarnation,
-}
 
 /// A queue for a connection's commands and messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use codec::ClientId;
+use liveness::IncarnationId;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Dialer, Incarnation, NodeId, PeerChannel};
 use tokio::sync::{Notify, mpsc};
@@ -24,7 +25,6 @@ use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{LiveAck, LiveFrame, LiveHello, LiveItem};
 use crate::base::thresholds::Threshold;
-use crate::delivery::incarnation::IncarnationId;
 use crate::delivery::newest::NewestByKey;
 use crate::delivery::paused_publishers::PausedPublishers;
 use crate::delivery::waiter::LiveWaiter;

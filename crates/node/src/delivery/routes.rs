@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use codec::{ClientId, Message, Qos, TopicFilter};
+use liveness::Seen;
 use parking_lot::{Mutex, RwLock};
 use raft_store::{Effect, Incarnation, NodeId, RouteTarget, ShardId};
 use router::{Affinity, RouteTable, Strategies};
 use tokio::sync::{Notify, watch};
 
 use crate::delivery::newest::LoggedEntries;
-use crate::delivery::seen::Seen;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute, SharedRoutes};
 
 thread_local! {

@@ -45,7 +45,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
         } else {
             broker.health.pass(Check::Memory);
         }
-        if broker.lease.is_held() {
+        if broker.liveness.lease.is_held() {
             broker.health.pass(Check::Lease);
         } else {
             broker

@@ -44,7 +44,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         uptime_s: uptime.as_secs(),
         life: local.map(|local| local.id.incarnation.0),
         ready: broker.health.is_ready(),
-        has_lease: broker.lease.is_held(),
+        has_lease: broker.liveness.lease.is_held(),
         drain: broker.drain.stage().into(),
         quorum_critical: broker.quorum_critical(),
         checks: checks.collect(),

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout_at};
 
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::proposal::propose_as_leader;
 
 /// The most loans or reports in a batch.
 const BATCH_MAX: usize = 512;

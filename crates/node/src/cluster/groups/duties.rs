@@ -16,7 +16,7 @@ use session::group::Death;
 use super::grace::Grace;
 use crate::base::ticks::{self, Rest};
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
+use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::wills;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::metrics::count;

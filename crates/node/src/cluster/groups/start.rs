@@ -16,8 +16,7 @@ use super::room;
 use crate::base::printable::shortened;
 use crate::base::ticks;
 use crate::cluster::broker::Broker;
-use crate::cluster::leader_duties::propose_as_leader;
-use crate::cluster::proposal::propose;
+use crate::cluster::proposal::{propose, propose_as_leader};
 use crate::cluster::{migration, session_purge, upgrade};
 use crate::delivery::incarnation::LocalIncarnation;
 

@@ -1,13 +1,14 @@
 //! The reply to a peer's heartbeat.
 
-use raft_store::{Incarnation, NodeId};
+use liveness::{Grant, Heartbeat, Readiness};
+use raft_store::{Incarnation, NodeId, ShardId};
 use tonic::Status;
 
-use crate::base::clock;
-use crate::base::proto::{AnnouncementPosition, Grant, HeartbeatReply, HeartbeatRequest};
+use crate::base::proto::{HeartbeatReply, HeartbeatRequest};
 use crate::cluster::broker::Broker;
+use crate::cluster::encoding::grant_to_proto;
 use crate::cluster::gossip;
-use crate::cluster::peers::{is_over, member};
+use crate::cluster::peers::member;
 
 /// Records what a heartbeat reports, and grants a lease if both nodes have caught up.
 ///
@@ -28,52 +29,38 @@ pub(crate) fn reply(
     gossip::receive(broker, peer, received);
     Ok(HeartbeatReply {
         gossip: Some(gossip::outgoing(broker)),
-        ..grant(broker, peer, &request)
+        ..grant_to_proto(grant(broker, peer, &request))
     })
 }
 
-fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> HeartbeatReply {
-    let bare = |grant: Grant| HeartbeatReply {
-        grant: grant.into(),
-        ..HeartbeatReply::default()
+fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Grant {
+    let own = match broker.dispatch.incarnation() {
+        None => Readiness::NoIncarnation,
+        Some(local) if local.is_ready() => Readiness::Ready(local.id.incarnation),
+        Some(_) => Readiness::CatchingUp,
     };
-    let incarnation = Incarnation(request.from_incarnation);
-    // A process without an incarnation must not keep the previous process's incarnation alive.
-    if incarnation.0 != 0 {
-        if is_over(broker, peer, incarnation) {
-            return bare(Grant::Over);
-        }
-        broker.heard.heard(peer);
+    let incarnation =
+        (request.from_incarnation != 0).then_some(Incarnation(request.from_incarnation));
+    let heartbeat = Heartbeat {
+        from: peer,
+        incarnation,
+        known: newest_incarnation(broker, peer),
+    };
+    let grant = broker
+        .liveness
+        .on_heartbeat(heartbeat, own, || broker.dispatch.routes.listed());
+    if incarnation.is_some() && !matches!(grant, Grant::DeclaredDown) {
         broker.reports.record_draining(peer, request.draining);
     }
-    let Some(local) = broker.dispatch.incarnation() else {
-        return bare(Grant::NoIncarnation);
-    };
-    if !local.is_ready() {
-        return bare(Grant::NotReady);
-    }
-    // Grant no lease to an incarnation that is not known here yet: `expired_nodes` relies on that.
-    if broker.live_nodes().get(&peer) != Some(&incarnation) {
-        return HeartbeatReply {
-            incarnation: local.id.incarnation.0,
-            ..bare(Grant::NotReady)
-        };
-    }
-    let seen = broker.dispatch.routes.listed();
-    let announced = seen
-        .announced
-        .into_iter()
-        .map(|(node, (incarnation, number))| AnnouncementPosition {
-            node: u32::from(node.0),
-            incarnation: incarnation.0,
-            number,
-        });
-    HeartbeatReply {
-        incarnation: local.id.incarnation.0,
-        subscription_index: seen.subscription_index.into_values().collect(),
-        announced: announced.collect(),
-        lease_ms: broker.lease.duration_ms(),
-        clock_ms: clock::timestamp().as_millis(),
-        ..bare(Grant::Granted)
-    }
+    grant
+}
+
+/// Returns the newest incarnation of a peer, and whether that incarnation is declared down.
+fn newest_incarnation(broker: &Broker, peer: NodeId) -> Option<(Incarnation, bool)> {
+    let overview = broker.shards.shard(ShardId::ZERO)?.overview();
+    let &(_, newest, is_down) = overview
+        .incarnations
+        .iter()
+        .find(|(node, ..)| *node == peer)?;
+    Some((newest, is_down))
 }

@@ -20,12 +20,12 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use raft_store::{Incarnation, MemberTable, NodeId};
 use tokio::sync::watch;
 
-use crate::base::clock;
-use crate::delivery::seen::Seen;
+use crate::Clock;
+use crate::seen::Seen;
 
 /// Whether the node may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeaseState {
+pub enum LeaseState {
     /// The node may serve.
     Held,
     /// The node must not serve, but connections stay open.
@@ -36,18 +36,19 @@ pub(crate) enum LeaseState {
 
 /// The lease of one node.
 #[derive(Debug)]
-pub(crate) struct Lease {
+pub struct Lease {
     duration: Duration,
     quorum_lost_after: Duration,
     /// The nodes whose responses count.
     electorate: RwLock<Electorate>,
+    clock: Clock,
     created: Duration,
     /// Whether the lease has been held since the node started.
     was_held: AtomicBool,
-    /// When the lease was last evaluated, in milliseconds of `clock::now`. An old value means that
+    /// When the lease was last evaluated, in milliseconds of the clock. An old value means that
     /// the node was paused.
     checked_at_ms: AtomicU64,
-    /// Expiry of the lease, in milliseconds of `clock::now`; `u64::MAX` for a single node.
+    /// Expiry of the lease, in milliseconds of the clock; `u64::MAX` for a single node.
     until_ms: AtomicU64,
     responses: Mutex<Responses>,
     /// The lease duration that each peer last reported.
@@ -123,12 +124,13 @@ fn millis(duration: Duration) -> u64 {
 
 impl Lease {
     /// Creates a lease that is not held, and cannot be until [`Self::count_with`] is called.
-    pub(crate) fn new(duration: Duration, quorum_lost_after: Duration) -> Self {
+    pub(crate) fn new(duration: Duration, quorum_lost_after: Duration, clock: Clock) -> Self {
         Self {
             duration,
             quorum_lost_after,
             electorate: RwLock::default(),
-            created: clock::now(),
+            created: clock(),
+            clock,
             was_held: AtomicBool::new(false),
             checked_at_ms: AtomicU64::new(0),
             until_ms: AtomicU64::new(0),
@@ -141,7 +143,7 @@ impl Lease {
 
     /// Sets the nodes that count toward a majority. `members` must be read after the `seen` that is
     /// passed to [`Self::renew`].
-    pub(crate) fn count_with(&self, members: &MemberTable, own: NodeId) {
+    pub fn count_with(&self, members: &MemberTable, own: NodeId) {
         let mut peers: BTreeSet<NodeId> = members.counted().collect();
         let counted = peers.len();
         let needed = peers.remove(&own).then_some(counted / 2);
@@ -157,12 +159,12 @@ impl Lease {
     }
 
     /// Returns how long a heartbeat response is valid.
-    pub(crate) fn duration(&self) -> Duration {
+    pub fn duration(&self) -> Duration {
         self.duration
     }
 
     /// Returns [`Self::duration`] in milliseconds, for replies to peers.
-    pub(crate) fn duration_ms(&self) -> u64 {
+    pub fn duration_ms(&self) -> u64 {
         millis(self.duration)
     }
 
@@ -172,13 +174,13 @@ impl Lease {
     }
 
     /// Returns how often the lease was lost after it had been held.
-    pub(crate) fn losses(&self) -> u64 {
+    pub fn losses(&self) -> u64 {
         self.losses.load(Ordering::Relaxed)
     }
 
     /// Returns whether the node may serve at this instant.
-    pub(crate) fn is_held(&self) -> bool {
-        let now = millis(clock::now());
+    pub fn is_held(&self) -> bool {
+        let now = millis((self.clock)());
         now < self.until_ms.load(Ordering::Acquire) && !self.was_paused(now)
     }
 
@@ -195,25 +197,25 @@ impl Lease {
 
     /// Returns whether the node is likely to serve soon: it held the lease recently, or has just
     /// started.
-    pub(crate) fn is_expected(&self) -> bool {
+    pub fn is_expected(&self) -> bool {
         *self.state.borrow() != LeaseState::Closing || self.is_starting()
     }
 
     /// Returns whether the first lease is still expected. A single node needs no peers, so it
     /// always gets one; any other node is given a limited time to find its peers.
     fn is_starting(&self) -> bool {
-        let since = clock::now().saturating_sub(self.created);
+        let since = (self.clock)().saturating_sub(self.created);
         !self.was_held.load(Ordering::Acquire)
             && (self.electorate().needed == Some(0) || since < STARTUP_GRACE)
     }
 
     /// Returns whether the lease has been lost for so long that connections are closed.
-    pub(crate) fn is_closing(&self) -> bool {
+    pub fn is_closing(&self) -> bool {
         *self.state.borrow() == LeaseState::Closing
     }
 
     /// Subscribes to changes of the lease state.
-    pub(crate) fn watch(&self) -> watch::Receiver<LeaseState> {
+    pub fn watch(&self) -> watch::Receiver<LeaseState> {
         self.state.subscribe()
     }
 
@@ -239,7 +241,7 @@ impl Lease {
     /// here, this node was paused together with its clock, and loses its lease until a majority
     /// responds again.
     pub(crate) fn compare(&self, peer: NodeId, clock: PeerClock) {
-        let now = clock::now();
+        let now = (self.clock)();
         let mut responses = self.lock();
         let before = responses.clocks.insert(peer, clock);
         let Some(before) = before.filter(|before| before.incarnation == clock.incarnation) else {
@@ -265,8 +267,8 @@ impl Lease {
     }
 
     /// Discards all responses, so that a new incarnation starts without a lease.
-    pub(crate) fn reset(&self) {
-        self.revoke(&mut self.lock(), clock::now());
+    pub fn reset(&self) {
+        self.revoke(&mut self.lock(), (self.clock)());
     }
 
     fn revoke(&self, responses: &mut Responses, now: Duration) {
@@ -278,11 +280,11 @@ impl Lease {
 
     /// Renews the lease from the recorded responses. `seen` is what this node has applied, and
     /// `ready` is whether this incarnation has caught up.
-    pub(crate) fn renew(&self, seen: &Seen, ready: bool) {
+    pub fn renew(&self, seen: &Seen, ready: bool) {
         let mut responses = self.lock();
         // Publish an expiry to the subscribers before renewing.
         self.publish();
-        let now = clock::now();
+        let now = (self.clock)();
         if self.was_paused(millis(now)) {
             responses.forget(now);
         }
@@ -331,7 +333,7 @@ impl Lease {
 
     /// Notifies the subscribers if the state has changed.
     fn publish(&self) {
-        let now = millis(clock::now());
+        let now = millis((self.clock)());
         let until = self.until_ms.load(Ordering::Acquire);
         self.state.send_if_modified(|state| {
             let new = if now < until && !self.was_paused(now) {
@@ -360,6 +362,12 @@ mod tests {
 
     use super::*;
 
+    /// Advances a little with each reading.
+    fn now() -> Duration {
+        thread_local!(static MICROS: std::cell::Cell<u64> = const { std::cell::Cell::new(1_000_000_000) });
+        Duration::from_micros(MICROS.replace(MICROS.get() + 1))
+    }
+
     fn seen(index: u64) -> Seen {
         Seen {
             subscription_index: BTreeMap::from([(ShardId(0), index)]),
@@ -379,7 +387,7 @@ mod tests {
             change: 0,
             members: members.collect(),
         };
-        let lease = Lease::new(duration, quorum_lost_after);
+        let lease = Lease::new(duration, quorum_lost_after, now);
         lease.count_with(&table, NodeId(1));
         lease
     }
@@ -394,7 +402,7 @@ mod tests {
         let lease = lease();
         lease.renew(&seen(5), true);
         assert!(!lease.is_held());
-        lease.record_response(NodeId(2), clock::now(), seen(5), &seen(5));
+        lease.record_response(NodeId(2), now(), seen(5), &seen(5));
         lease.renew(&seen(5), true);
         assert!(lease.is_held());
     }
@@ -404,7 +412,7 @@ mod tests {
     fn a_response_counts_only_once_what_it_lists_is_applied() {
         let lease = lease();
         lease.renew(&seen(5), true);
-        lease.record_response(NodeId(2), clock::now(), seen(6), &seen(5));
+        lease.record_response(NodeId(2), now(), seen(6), &seen(5));
         lease.renew(&seen(5), true);
         assert!(!lease.is_held());
         lease.renew(&seen(6), true);
@@ -415,7 +423,7 @@ mod tests {
     fn a_lagging_node_counts_the_newest_response_that_it_has_applied() {
         let lease = lease_of(3, Duration::from_secs(20), Duration::from_secs(3));
         lease.renew(&seen(5), true);
-        let now = clock::now();
+        let now = now();
         for (index, after_s) in [(6, 0), (7, 15), (8, 16), (9, 21)] {
             let sent = now + Duration::from_secs(after_s);
             lease.record_response(NodeId(2), sent, seen(index), &seen(5));
@@ -430,7 +438,7 @@ mod tests {
     fn a_late_response_gives_no_lease() {
         let lease = lease_of(3, Duration::from_millis(1), Duration::from_secs(3));
         lease.renew(&seen(0), true);
-        let long_ago = clock::now().saturating_sub(Duration::from_millis(5));
+        let long_ago = now().saturating_sub(Duration::from_millis(5));
         lease.record_response(NodeId(2), long_ago, seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
@@ -440,13 +448,13 @@ mod tests {
     fn a_paused_node_needs_new_responses() {
         let lease = lease_of(3, Duration::from_secs(60), Duration::from_secs(3));
         lease.renew(&seen(0), true);
-        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
-        let asleep = millis(clock::now()).saturating_sub(15_001);
+        let asleep = millis(now()).saturating_sub(15_001);
         lease.checked_at_ms.store(asleep, Ordering::Release);
         assert!(!lease.is_held());
-        let before = clock::now();
+        let before = now();
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
         assert_eq!(*lease.watch().borrow(), LeaseState::Lost);
@@ -454,7 +462,7 @@ mod tests {
         lease.record_response(NodeId(2), before, seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
-        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
         assert_eq!(*lease.watch().borrow(), LeaseState::Held);
@@ -466,16 +474,16 @@ mod tests {
         let lease = lease();
         let peer_clock = |seconds| PeerClock {
             incarnation: Incarnation(7),
-            sent: clock::now(),
+            sent: now(),
             time: Duration::from_secs(seconds),
         };
         lease.renew(&seen(0), true);
         lease.compare(NodeId(2), peer_clock(1000));
-        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
 
-        let before = clock::now();
+        let before = now();
         // Twenty seconds have passed for the peer, and none here.
         lease.compare(NodeId(2), peer_clock(1020));
         assert!(!lease.is_held());
@@ -485,7 +493,7 @@ mod tests {
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());
         lease.compare(NodeId(2), peer_clock(1020));
-        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         assert!(lease.is_held());
     }
@@ -493,7 +501,7 @@ mod tests {
     #[test]
     fn neither_a_slow_response_nor_another_machine_is_a_pause() {
         let lease = lease();
-        let long_ago = clock::now().saturating_sub(Duration::from_secs(30));
+        let long_ago = now().saturating_sub(Duration::from_secs(30));
         let clock = |incarnation, sent, seconds| PeerClock {
             incarnation: Incarnation(incarnation),
             sent,
@@ -501,15 +509,15 @@ mod tests {
         };
         lease.renew(&seen(0), true);
         lease.compare(NodeId(2), clock(7, long_ago, 1000));
-        lease.record_response(NodeId(2), clock::now(), seen(0), &seen(0));
+        lease.record_response(NodeId(2), now(), seen(0), &seen(0));
         lease.renew(&seen(0), true);
         // The same time has elapsed here since the first heartbeat was sent.
-        lease.compare(NodeId(2), clock(7, clock::now(), 1030));
+        lease.compare(NodeId(2), clock(7, now(), 1030));
         assert!(lease.is_held());
         // The peer's next incarnation runs on a machine with a much longer uptime.
-        lease.compare(NodeId(2), clock(8, clock::now(), 90_000));
+        lease.compare(NodeId(2), clock(8, now(), 90_000));
         // The peer's clock went backward: the peer itself was paused.
-        lease.compare(NodeId(2), clock(8, clock::now(), 80_000));
+        lease.compare(NodeId(2), clock(8, now(), 80_000));
         assert!(lease.is_held());
     }
 
@@ -529,7 +537,7 @@ mod tests {
                 "it has just started"
             );
             assert!(!expected(members, Duration::ZERO, true), "lost for long");
-            let since_boot = clock::now() + Duration::from_secs(60);
+            let since_boot = now() + Duration::from_secs(60);
             assert!(expected(members, since_boot, true), "lost a moment ago");
         }
     }
@@ -546,8 +554,7 @@ mod tests {
     #[test]
     fn only_nodes_that_count_give_a_lease_and_have_one() {
         let lease = lease();
-        let record_response =
-            |node| lease.record_response(NodeId(node), clock::now(), seen(0), &seen(0));
+        let record_response = |node| lease.record_response(NodeId(node), now(), seen(0), &seen(0));
         record_response(4);
         lease.renew(&seen(0), true);
         assert!(!lease.is_held());

@@ -4,34 +4,38 @@
 //! conclude that all its peers are down.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::NodeId;
 
+use crate::Clock;
+
 /// When each peer was last heard from.
 #[derive(Debug)]
-pub(crate) struct LastHeard {
+pub struct LastHeard {
     /// How long each peer has been silent, excluding pauses of this node.
     silent: Mutex<BTreeMap<NodeId, Duration>>,
     /// A longer silence ends a period of continuous reachability.
     gap_max: Duration,
+    clock: Clock,
     reachable: Mutex<BTreeMap<NodeId, Reachable>>,
 }
 
 /// Since when a peer has been continuously reachable.
 #[derive(Debug)]
 struct Reachable {
-    since: Instant,
-    last_heard: Instant,
+    since: Duration,
+    last_heard: Duration,
 }
 
 impl LastHeard {
     /// Creates a tracker that has not heard from any peer.
-    pub(crate) fn new(gap_max: Duration) -> Self {
+    pub(crate) fn new(gap_max: Duration, clock: Clock) -> Self {
         Self {
             silent: Mutex::new(BTreeMap::new()),
             gap_max,
+            clock,
             reachable: Mutex::new(BTreeMap::new()),
         }
     }
@@ -39,13 +43,13 @@ impl LastHeard {
     /// Records a request or response from a peer.
     pub(crate) fn heard(&self, peer: NodeId) {
         self.silent().insert(peer, Duration::ZERO);
-        let now = Instant::now();
+        let now = (self.clock)();
         let mut all = self.reachable();
         let reachable = all.entry(peer).or_insert(Reachable {
             since: now,
             last_heard: now,
         });
-        if now.duration_since(reachable.last_heard) > self.gap_max {
+        if now.saturating_sub(reachable.last_heard) > self.gap_max {
             reachable.since = now;
         }
         reachable.last_heard = now;
@@ -53,12 +57,14 @@ impl LastHeard {
 
     /// Returns how long the peer has been continuously reachable in elapsed time, or zero if it is
     /// unreachable now.
-    pub(crate) fn reachable_for(&self, peer: NodeId) -> Duration {
-        let all = self.reachable();
+    pub fn reachable_for(&self, peer: NodeId) -> Duration {
+        let (all, now) = (self.reachable(), (self.clock)());
         let reachable = all.get(&peer);
         reachable
-            .filter(|reachable| reachable.last_heard.elapsed() <= self.gap_max)
-            .map_or(Duration::ZERO, |reachable| reachable.since.elapsed())
+            .filter(|reachable| now.saturating_sub(reachable.last_heard) <= self.gap_max)
+            .map_or(Duration::ZERO, |reachable| {
+                now.saturating_sub(reachable.since)
+            })
     }
 
     /// Clears all silence counters, so that time before this node became leader does not count.
@@ -89,7 +95,7 @@ mod tests {
 
     #[test]
     fn silence_is_counted_in_ticks_and_ends_when_the_peer_is_heard() {
-        let peers = LastHeard::new(Duration::from_secs(60));
+        let peers = LastHeard::new(Duration::from_secs(60), Duration::default);
         let tick = Duration::from_millis(100);
         peers.tick(NodeId(2), tick);
         assert_eq!(peers.tick(NodeId(2), tick), 2 * tick);

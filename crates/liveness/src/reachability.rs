@@ -1,47 +1,43 @@
 //! The reachability matrix: this node's own row, and the rows received in heartbeats.
 //!
 //! Both sides of a heartbeat forward every row that they know. Any two majorities overlap, so every
-//! node that matters for the [`choice`] sees the same matrix.
-
-pub(crate) mod choice;
+//! node that matters for the choice of the serving set sees the same matrix.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::fmt::Debug;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use raft_store::transport::identify::PROCESS;
-use raft_store::{Dialer, NodeId};
+use raft_store::NodeId;
 use tokio::sync::Notify;
 
-use self::choice::{Matrix, Row};
-use crate::base::clock;
-use crate::base::proto::{DiskSpeed, NodeReport, ReachedPeer};
+use crate::Clock;
+use crate::choice::{Matrix, Row};
+use crate::report::{DiskSpeed, NodeReport, ReachedPeer, Role};
 
-/// What a node reports about itself in addition to the peers that it reaches.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Role {
-    /// Its log votes in every shard.
-    pub(crate) votes: bool,
-    /// It has caught up, is counted, and accepts clients.
-    pub(crate) serves: bool,
-    /// It is drained and has no clients.
-    pub(crate) drained: bool,
-    /// How fast it writes its log.
-    pub(crate) disk: DiskSpeed,
+/// The transport's knowledge of this node's outgoing connections.
+pub trait Connections: Debug + Send + Sync {
+    /// Returns how long attempts to connect to a peer have been failing.
+    fn failing_for(&self, peer: NodeId) -> Option<Duration>;
+    /// Returns the address to which a peer's name has resolved.
+    fn resolved(&self, peer: NodeId) -> Option<IpAddr>;
+    /// Suggests an address at which another node reaches a peer.
+    fn hint(&self, peer: NodeId, ip: IpAddr);
 }
 
 /// What this node knows about the links between all nodes.
 #[derive(Debug)]
-pub(crate) struct Reachability {
+pub struct Reachability {
     node: NodeId,
-    dialer: Dialer,
+    process: u64,
+    clock: Clock,
+    connections: Box<dyn Connections>,
     /// A link counts as broken after this long without a response.
     timeout: Duration,
     state: Mutex<State>,
     /// Notified when a link comes up, so that a heartbeat is sent early.
-    pub(crate) link_up: Notify,
+    pub link_up: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -62,16 +58,20 @@ struct Response {
     is_latest: bool,
 }
 
-fn node_of(number: u32) -> Option<NodeId> {
-    u16::try_from(number).ok().map(NodeId)
-}
-
 impl Reachability {
     /// Creates a matrix with no known links.
-    pub(crate) fn new(node: NodeId, dialer: Dialer, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        node: NodeId,
+        process: u64,
+        connections: Box<dyn Connections>,
+        timeout: Duration,
+        clock: Clock,
+    ) -> Self {
         Self {
             node,
-            dialer,
+            process,
+            clock,
+            connections,
             timeout,
             state: Mutex::default(),
             link_up: Notify::new(),
@@ -83,20 +83,20 @@ impl Reachability {
     }
 
     /// Returns how long a link may be silent before it counts as broken.
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
     /// Sets what this node reports about itself.
-    pub(crate) fn set_role(&self, role: Role) {
+    pub fn set_role(&self, role: Role) {
         self.state().role = role;
     }
 
     /// Records that a process of the peer responded to a heartbeat.
-    pub(crate) fn responded(&self, peer: NodeId, process: u64) {
+    pub fn responded(&self, peer: NodeId, process: u64) {
         let mut state = self.state();
         let was_up = self.reached(&state, peer) == Some(process);
-        let (at, is_latest) = (clock::now(), true);
+        let (at, is_latest) = ((self.clock)(), true);
         state.responses.insert(
             peer,
             Response {
@@ -111,75 +111,68 @@ impl Reachability {
     }
 
     /// Records that a heartbeat to the peer failed.
-    pub(crate) fn failed(&self, peer: NodeId) {
+    pub fn failed(&self, peer: NodeId) {
         if let Some(response) = self.state().responses.get_mut(&peer) {
             response.is_latest = false;
         }
     }
 
     /// Returns whether the peer has responded to a heartbeat after `since`, a time of
-    /// [`clock::now`].
-    pub(crate) fn has_responded_since(&self, peer: NodeId, since: Duration) -> bool {
+    /// the clock.
+    pub fn has_responded_since(&self, peer: NodeId, since: Duration) -> bool {
         let state = self.state();
         let last = state.responses.get(&peer);
         last.is_some_and(|last| last.at > since)
     }
 
     /// Returns whether the last heartbeat or the last connection attempt to the peer failed.
-    pub(crate) fn is_failing(&self, peer: NodeId) -> bool {
+    pub fn is_failing(&self, peer: NodeId) -> bool {
         let responds = self
             .state()
             .responses
             .get(&peer)
             .is_some_and(|last| last.is_latest);
-        !responds || self.dialer.failing_for(peer).is_some()
+        !responds || self.connections.failing_for(peer).is_some()
     }
 
     /// Returns the process of the peer that this node reaches. A firewall may pass established
     /// connections and block new ones, so responses alone are not enough.
     fn reached(&self, state: &State, peer: NodeId) -> Option<u64> {
         let response = state.responses.get(&peer)?;
-        let is_recent = clock::now().saturating_sub(response.at) <= self.timeout;
+        let is_recent = (self.clock)().saturating_sub(response.at) <= self.timeout;
         let connects = self
-            .dialer
+            .connections
             .failing_for(peer)
             .is_none_or(|failing| failing <= self.timeout);
         (is_recent && connects).then_some(response.process)
     }
 
     /// Returns whether this node can reach the peer.
-    pub(crate) fn reaches(&self, peer: NodeId) -> bool {
+    pub fn reaches(&self, peer: NodeId) -> bool {
         self.reached(&self.state(), peer).is_some()
     }
 
     fn own_report(&self, state: &State) -> NodeReport {
         let reached = |peer: &NodeId| {
-            let ip = self.dialer.resolved(*peer).map(|ip| match ip {
-                IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-                IpAddr::V6(ip) => ip,
-            });
             Some(ReachedPeer {
-                node: peer.0.into(),
+                node: *peer,
                 process: self.reached(state, *peer)?,
-                ip: ip.map_or_else(Bytes::new, |ip| Bytes::copy_from_slice(&ip.octets())),
+                ip: self.connections.resolved(*peer),
             })
         };
         NodeReport {
-            node: self.node.0.into(),
-            process: *PROCESS,
+            node: self.node,
+            process: self.process,
             sequence: state.sequence,
-            age_ms: 0,
-            votes: state.role.votes,
-            serves: state.role.serves,
-            drained: state.role.drained,
-            disk: state.role.disk.into(),
+            age: Duration::ZERO,
+            role: state.role,
             reaches: state.responses.keys().filter_map(reached).collect(),
         }
     }
 
     /// Returns the peer reports that are recent enough to count, each with its age.
     fn recent<'a>(&self, state: &'a State) -> impl Iterator<Item = (&'a NodeReport, Duration)> {
-        let (now, age_max) = (clock::now(), 2 * self.timeout);
+        let (now, age_max) = ((self.clock)(), 2 * self.timeout);
         let reports = state
             .reports
             .values()
@@ -188,11 +181,11 @@ impl Reachability {
     }
 
     /// Returns the reports to send with a heartbeat or its reply.
-    pub(crate) fn reports(&self) -> Vec<NodeReport> {
+    pub fn reports(&self) -> Vec<NodeReport> {
         let mut state = self.state();
         state.sequence = state.sequence.saturating_add(1);
         let others = self.recent(&state).map(|(report, age)| NodeReport {
-            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+            age,
             ..report.clone()
         });
         others.chain([self.own_report(&state)]).collect()
@@ -200,7 +193,7 @@ impl Reachability {
 
     /// Merges the reports received from a process of `sender`. Reports about non-members are
     /// dropped.
-    pub(crate) fn receive(
+    pub fn receive(
         &self,
         sender: NodeId,
         process: u64,
@@ -208,20 +201,18 @@ impl Reachability {
         is_member: impl Fn(NodeId) -> bool,
     ) {
         let mut state = self.state();
-        let is_sender =
-            |report: &NodeReport| (node_of(report.node), report.process) == (Some(sender), process);
+        let is_sender = |report: &NodeReport| (report.node, report.process) == (sender, process);
         if !self.recent(&state).any(|(report, _)| is_sender(report))
             && self.reached(&state, sender).is_none()
         {
             self.link_up.notify_waiters();
         }
         for report in reports {
-            let Some(node) =
-                node_of(report.node).filter(|node| *node != self.node && is_member(*node))
-            else {
+            let node = report.node;
+            if node == self.node || !is_member(node) {
                 continue;
-            };
-            let at = clock::now().saturating_sub(Duration::from_millis(report.age_ms));
+            }
+            let at = (self.clock)().saturating_sub(report.age);
             let is_newer = match state.reports.get(&node) {
                 Some((known, _)) if known.process == report.process => {
                     report.sequence > known.sequence
@@ -242,28 +233,25 @@ impl Reachability {
 
     fn learn_addresses(&self, report: &NodeReport) {
         for reached in &report.reaches {
-            let ip = <[u8; 16]>::try_from(reached.ip.as_ref())
-                .ok()
-                .map(Ipv6Addr::from);
-            if let Some((node, ip)) = node_of(reached.node).zip(ip) {
-                self.dialer.hint(node, ip.into());
+            if let Some(ip) = reached.ip {
+                self.connections.hint(reached.node, ip);
             }
         }
     }
 
     /// Returns whether a node has recently reported that it is drained.
-    pub(crate) fn is_drained(&self, node: NodeId) -> bool {
-        self.has_reported(node, |report| report.drained)
+    pub fn is_drained(&self, node: NodeId) -> bool {
+        self.has_reported(node, |report| report.role.drained)
     }
 
     /// Returns whether a node has recently reported that its disk has stalled.
-    pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
-        self.has_reported(node, |report| report.disk() == DiskSpeed::Stalled)
+    pub fn is_stalled(&self, node: NodeId) -> bool {
+        self.has_reported(node, |report| report.role.disk == DiskSpeed::Stalled)
     }
 
     /// Returns whether a node has recently reported that its disk is too slow for an election.
-    pub(crate) fn is_slow(&self, node: NodeId) -> bool {
-        self.has_reported(node, |report| report.disk() != DiskSpeed::Normal)
+    pub fn is_slow(&self, node: NodeId) -> bool {
+        self.has_reported(node, |report| report.role.disk != DiskSpeed::Normal)
     }
 
     fn has_reported(&self, node: NodeId, predicate: impl Fn(&NodeReport) -> bool) -> bool {
@@ -272,7 +260,7 @@ impl Reachability {
             return predicate(&self.own_report(&state));
         }
         let mut reports = self.recent(&state);
-        reports.any(|(report, _)| node_of(report.node) == Some(node) && predicate(report))
+        reports.any(|(report, _)| report.node == node && predicate(report))
     }
 
     /// Returns the rows of this node and of the members that have reported recently.
@@ -280,18 +268,18 @@ impl Reachability {
         let state = self.state();
         let own = self.own_report(&state);
         let reports = self.recent(&state).map(|(report, _)| report).chain([&own]);
-        let reports = reports.filter_map(|report| Some((node_of(report.node)?, report)));
+        let reports = reports.map(|report| (report.node, report));
         let reports: BTreeMap<NodeId, &NodeReport> =
             reports.filter(|(node, _)| is_member(*node)).collect();
         // A link to an earlier process of a node does not apply to the current one.
         let target = |reached: &ReachedPeer| {
-            let (node, report) = reports.get_key_value(&node_of(reached.node)?)?;
+            let (node, report) = reports.get_key_value(&reached.node)?;
             (reached.process == report.process).then_some(*node)
         };
         let row = |report: &NodeReport| Row {
             reaches: report.reaches.iter().filter_map(target).collect(),
-            votes: report.votes,
-            serves: report.serves,
+            votes: report.role.votes,
+            serves: report.role.serves,
         };
         reports
             .iter()

@@ -1,0 +1,47 @@
+//! Ends in every shard the incarnations that shard 0 has declared down.
+
+use raft_store::{Command, Incarnation, NodeId, ShardId};
+
+use crate::cluster::broker::Broker;
+use crate::cluster::proposal::propose_as_leader;
+
+/// Copies the `NodeDown` declarations of shard 0 to another shard that this node leads.
+pub(crate) async fn copy_declarations(broker: &Broker, shard: ShardId) {
+    let (Some(zero), Some(replica)) = (
+        broker.shards.shard(ShardId::ZERO),
+        broker.shards.shard(shard),
+    ) else {
+        return;
+    };
+    if shard == ShardId::ZERO {
+        return;
+    }
+    let declared = zero.overview().incarnations.clone();
+    let known = replica.overview().incarnations.clone();
+    let is_new = |node: NodeId, incarnation: Incarnation| {
+        !known.iter().any(|(known_node, newest, down)| {
+            *known_node == node && (*newest > incarnation || (*newest == incarnation && *down))
+        })
+    };
+    let commands: Vec<Command> = declared
+        .into_iter()
+        .filter(|(node, incarnation, down)| *down && is_new(*node, *incarnation))
+        .map(|(node, incarnation, _)| Command::NodeDown { node, incarnation })
+        .collect();
+    propose_as_leader(broker, shard, &commands).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_is_needed_in_both_sets_while_the_voters_change() {
+        let sets = [[1, 2, 3], [3, 4, 5]].map(|ids| BTreeSet::from(ids.map(NodeId)));
+        let of = |sets, ids: &[u16]| is_majority(sets, |node| ids.contains(&node.0));
+        assert!(of(&sets[..1], &[1, 2]));
+        assert!(!of(&sets[..1], &[1, 4]));
+        assert!(!of(&sets, &[1, 2, 3]));
+        assert!(of(&sets, &[1, 3, 4]));
+    }
+}
