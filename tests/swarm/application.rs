@@ -138,7 +138,7 @@ async fn is_will_retained(stage: &Stage, index: usize) -> bool {
     let mut is_retained = false;
     while let Some(packet @ (Packet::Suback(_) | Packet::Publish(_))) = link.receive(deadline).await
     {
-        is_retained |= matches!(packet, Packet::Publish(_));
+        is_retained |= matches!(packet, Packet::Publish(it) if it.payload == "gone");
     }
     link.disconnect().await;
     is_retained
@@ -218,6 +218,8 @@ impl Client {
         let news = self.news().into_iter();
         let mut messages = Vec::from_iter(states.map(|topic| (topic, true)));
         messages.extend(news.map(|topic| (topic, !script.is_persistent)));
+        // With an exhausted disk, a will is retained only in place of an earlier value.
+        messages.push((will_topic(self.index), true));
         let source = ConnectOptions::transient(format!("a{}-source", self.index), script.version);
         let mut link = connect(stage, script.node, &source).await;
         for window in messages.chunks(PREPARATION_WINDOW) {

@@ -1,7 +1,7 @@
 //! Decides which nodes may serve clients (G8, G11). This crate opens no socket and reads no clock of its own,
 //! so `tests/simulation` runs whole clusters of it on virtual time.
 //!
-//! Each node has one [`Liveness`]. The node's `liveness/` directory drives it, and carries out its results:
+//! Each node has one [`Liveness`]. The node's `liveness/` directory drives it, and executes its results:
 //!
 //! | When | The node calls | And then |
 //! |---|---|---|

@@ -59,7 +59,7 @@ impl Traffic {
         }
     }
 
-    async fn check_during(mut self, change: impl Future<Output = ()>) {
+    async fn check_during(&mut self, change: impl Future<Output = ()>) {
         let is_done = Cell::new(false);
         let bursts = async {
             while !is_done.get() {
@@ -91,7 +91,7 @@ async fn retained_values_stay_in_order_through_an_upgrade() {
         )
         .await;
         for (upgraded, from, to) in [(1, 2, 3), (2, 3, 1), (3, 1, 2)] {
-            let traffic = Traffic::connect(&cluster, from, to).await;
+            let mut traffic = Traffic::connect(&cluster, from, to).await;
             let upgrade = async {
                 cluster.terminate_and_wait(upgraded).await;
                 cluster.use_binary(upgraded, &options().binary);
@@ -105,9 +105,14 @@ async fn retained_values_stay_in_order_through_an_upgrade() {
         })
         .await;
         let finalize = async { drop(ask(cluster.admin(1), &["upgrade", "finalize"]).await) };
-        Traffic::connect(&cluster, 2, 1)
-            .await
-            .check_during(finalize)
-            .await;
+        let mut traffic = Traffic::connect(&cluster, 2, 1).await;
+        traffic.check_during(finalize).await;
+        // A persistent session must reconnect before it leaves QoS 0.
+        traffic.hubs[0].send_subscribe("#", Qos::AtLeastOnce).await;
+        let last = traffic.hubs[0].expect_closed(READY_WITHIN).await;
+        assert!(
+            matches!(last[..], [codec::Packet::Disconnect(_)]),
+            "{last:?}"
+        );
     }
 }

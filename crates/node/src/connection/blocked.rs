@@ -231,7 +231,10 @@ impl Connection {
             subscribing.is_overtaken = !self.hold_ticket();
             return intake::decide(self.wire.peek(), &state);
         }
-        if matches!(blocked, Some(Blocked::Retained | Blocked::Receipt(..))) {
+        if matches!(
+            blocked,
+            Some(Blocked::Retained | Blocked::Receipt(..) | Blocked::FormerWills)
+        ) {
             self.hold_ticket();
         }
         if blocked.is_some() {

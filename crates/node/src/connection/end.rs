@@ -213,7 +213,7 @@ impl End {
             CloseReason::TakenOver => Self::closed(CloseCause::Takeover),
             CloseReason::QueueFull => Self::closed(CloseCause::Overload),
             CloseReason::NodeDown => Self::IncarnationOver,
-            CloseReason::Behind => Self::closed(CloseCause::NoQuorum),
+            CloseReason::Behind => Self::closed(CloseCause::Behind),
             CloseReason::Kicked => Self::closed(CloseCause::Kicked),
         }
     }

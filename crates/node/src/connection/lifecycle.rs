@@ -105,7 +105,7 @@ impl Connection {
     /// Passes on the client's last messages and acknowledgements, and leaves its groups.
     async fn finish_exchanges(&mut self, end: &End) {
         if end.cause() == CloseCause::Takeover {
-            self.send_last_messages();
+            self.send_last_messages().await;
         }
         self.subscriptions.permits = None;
         if *end != End::IncarnationOver {

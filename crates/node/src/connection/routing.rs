@@ -28,17 +28,20 @@ const RECEIPT_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) struct Routing {
     pub(super) choice: RouteChoice,
     pub(super) waiting: Option<Box<Accepted>>,
-    recorded: RecordedRoute,
+    recorded: RecordedTopics,
 }
 
-/// With several shards, the route of a persistent session's QoS 2 messages. Nodes take the two routes from
-/// different logs, so a change waits until every node has dispatched the earlier messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RecordedRoute {
-    /// An earlier connection may have used either.
-    Unknown,
-    Current(Route),
-    ChangingTo(Route),
+/// With several shards, the topics of a persistent session's QoS 2 messages on each route. Nodes take the two
+/// routes from different logs, so a topic changes its route only after a *flush*: a wait until every node has
+/// dispatched the earlier messages.
+#[derive(Debug, Default)]
+struct RecordedTopics {
+    /// The topics since the last flush, as the union of their [`Key::bit`].
+    direct: u128,
+    relayed: u128,
+    /// Whether a flush has covered the messages of the client's earlier connections.
+    was_flushed: bool,
+    is_flushing: bool,
 }
 
 /// A message that has passed all checks.
@@ -65,7 +68,7 @@ impl Routing {
         Self {
             choice: RouteChoice::new(shards),
             waiting: None,
-            recorded: RecordedRoute::Unknown,
+            recorded: RecordedTopics::default(),
         }
     }
 
@@ -97,26 +100,6 @@ impl Connection {
         {
             self.send_in_order(*accepted);
         }
-    }
-
-    /// Sends the QoS 0 messages that have waited until a takeover, as far as their order allows. A script
-    /// connects again right after them, and cannot resend them.
-    pub(super) fn send_last_messages(&mut self) {
-        if self
-            .routing
-            .waiting
-            .as_ref()
-            .is_none_or(|it| it.message.qos != Qos::AtMostOnce)
-        {
-            return;
-        }
-        self.retry_waiting();
-        while self.wire.peek().publish_qos() == Some(Qos::AtMostOnce)
-            && self.packets_blocked().is_none()
-            && self.refresh_policy().is_ok()
-            && let Ok(Some(packet)) = self.wire.decode()
-            && self.on_packet(packet).is_ok()
-        {}
     }
 
     /// Returns whether the session's shard records the packet ID of a message.
@@ -191,29 +174,37 @@ impl Connection {
         !link.is_overdue() && !self.mailbox.is_closing()
     }
 
-    /// Returns whether a persistent session may send a QoS 2 message on a route. If not, starts the change.
+    /// Returns whether a persistent session may send a QoS 2 message on a route. If not, starts a flush.
     fn open_recorded_route(&mut self, message: &Message, route: Route) -> bool {
         if self.broker.shards.count() == 1 {
             return true;
         }
-        match self.routing.recorded {
-            RecordedRoute::Current(current) if current == route => return true,
-            RecordedRoute::ChangingTo(_) => return false,
-            RecordedRoute::Unknown if route == Route::Direct && !self.may_have_relayed(message) => {
-                return true;
-            }
-            RecordedRoute::Unknown | RecordedRoute::Current(_) => {}
-        }
-        if self.routing.choice.oldest_tag().is_some() {
+        let (recorded, bit) = (
+            &self.routing.recorded,
+            Key::of_topic(&self.client.client_id, &message.topic).bit(),
+        );
+        if recorded.is_flushing {
             return false;
         }
-        if route == Route::Relay && !self.has_outbox_items() {
-            self.routing.recorded = RecordedRoute::Current(route);
-            return true;
+        let needs_flush = if route == Route::Direct {
+            recorded.relayed & bit != 0 || (!recorded.was_flushed && self.may_have_relayed(message))
+        } else {
+            recorded.direct & bit != 0
+                || (!recorded.was_flushed && recorded.relayed == 0 && self.has_outbox_items())
+        };
+        let recorded = &mut self.routing.recorded;
+        if needs_flush {
+            // A flush covers only committed messages.
+            if self.routing.choice.oldest_tag().is_none() {
+                recorded.is_flushing = true;
+                self.await_outboxes();
+            }
+        } else if route == Route::Direct {
+            recorded.direct |= bit;
+        } else {
+            recorded.relayed |= bit;
         }
-        self.routing.recorded = RecordedRoute::ChangingTo(route);
-        self.await_outboxes();
-        false
+        !needs_flush
     }
 
     /// Returns whether an earlier connection may have relayed a value on the topic of a message.
@@ -246,7 +237,7 @@ impl Connection {
     fn await_outboxes(&self) {
         let (broker, mailbox) = (Arc::clone(&self.broker), Arc::downgrade(&self.mailbox));
         let client_id = self.client.client_id.clone();
-        let is_change = matches!(self.routing.recorded, RecordedRoute::ChangingTo(_));
+        let is_flush = self.routing.recorded.is_flushing;
         let mut relays = BTreeSet::new();
         if self.routing.choice.has_relayed() {
             relays.insert(self.client.shard);
@@ -259,7 +250,7 @@ impl Connection {
                 &[&client_id],
             )
             .await;
-            if is_change {
+            if is_flush {
                 broker.visibility.everywhere(&broker, &entries).await;
             }
             if let Some(mailbox) = mailbox.upgrade() {
@@ -269,8 +260,11 @@ impl Connection {
     }
 
     pub(super) fn on_forwarded(&mut self) {
-        if let RecordedRoute::ChangingTo(route) = self.routing.recorded {
-            self.routing.recorded = RecordedRoute::Current(route);
+        if self.routing.recorded.is_flushing {
+            self.routing.recorded = RecordedTopics {
+                was_flushed: true,
+                ..RecordedTopics::default()
+            };
         }
         let rejected = &self.broker.dispatch.rejected_values;
         for (tag, topic) in self.routing.choice.forwarded() {

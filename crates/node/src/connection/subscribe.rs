@@ -33,6 +33,7 @@ mod created;
 mod pending;
 mod permits;
 mod unsubscribe;
+mod version_8;
 
 pub(super) use pending::{PendingSubscriptions, filter_bytes};
 
@@ -64,6 +65,8 @@ impl SubscriptionQuota {
 
 impl Connection {
     pub(super) fn on_subscribe(&mut self, subscribe: Subscribe) -> Result<(), End> {
+        let changes = subscribe.subscriptions.iter();
+        self.check_planes(changes.map(|it| (&it.filter, Some(it.options.qos))))?;
         let mut reason_codes = Vec::with_capacity(subscribe.subscriptions.len());
         let mut accepted = Vec::new();
         let mut quota = self.quota(subscribe.subscriptions.len());
@@ -71,15 +74,7 @@ impl Connection {
             let reason_code = self.granted(&wanted, &mut quota);
             reason_codes.push(reason_code);
             if !reason_code.is_error() {
-                let mut options = wanted.options;
-                options.qos = options.qos.min(self.broker.config.mqtt.max_qos);
-                if self.wire.decoder.is_bridge() {
-                    // A bridge must not get its own messages back, and must see the RETAIN flag as
-                    // published. MQTT 5.0 has options for both, but No Local is not allowed on a
-                    // shared subscription.
-                    options.no_local = !wanted.filter.is_shared();
-                    options.retain_as_published = true;
-                }
+                let options = self.effective_options(&wanted);
                 let subscription = Subscription {
                     options,
                     identifier: subscribe.subscription_identifier,

@@ -4,13 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use codec::Qos;
+use futures::FutureExt as _;
 use raft_store::{Command, Feature, Machine, Response, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::cluster::broker::Broker;
 use crate::cluster::forwarding::forwarded;
+use crate::connection::Connection;
 use crate::connection::client::Client;
+use crate::connection::end::End;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
@@ -103,4 +107,58 @@ fn propose(
     let (sender, receiver) = oneshot::channel();
     local.propose(shard, command, CommandWaiter::Task(sender));
     receiver
+}
+
+impl Connection {
+    /// Publishes the QoS 0 messages that have arrived before a takeover, while the newer connection waits for
+    /// the end of this one. A script connects again right after such messages, and cannot resend them.
+    pub(super) async fn send_last_messages(&mut self) {
+        if !self.broker.logs_messages() {
+            return;
+        }
+        self.wire.read_available();
+        // The last pause is left for recording the end.
+        let [pauses_ms @ .., _] = CLOSING_PAUSES_MS;
+        for pause_ms in pauses_ms {
+            if self.continue_last_messages() != Ok(true) {
+                return;
+            }
+            sleep(Duration::from_millis(pause_ms)).await;
+        }
+    }
+
+    /// Returns whether such a message still waits.
+    fn continue_last_messages(&mut self) -> Result<bool, End> {
+        while self.broker.liveness.lease.is_held() && !self.is_packet_early() {
+            let next = match &self.routing.waiting {
+                Some(waiting) => Some(waiting.message.qos),
+                None => self.wire.peek().publish_qos(),
+            };
+            if next != Some(Qos::AtMostOnce)
+                || self
+                    .local
+                    .registry
+                    .is_fenced(&self.client.client_id, self.client.epoch)
+            {
+                break;
+            }
+            self.take_responses()?;
+            self.gate
+                .former_wills
+                .take_if(|wills| wills.wait().now_or_never().is_some());
+            self.retry_waiting();
+            if self.packets_blocked().is_some() {
+                return Ok(true);
+            }
+            self.refresh_policy()?;
+            if self.wire.peek().publish_qos() != Some(Qos::AtMostOnce) {
+                break;
+            }
+            let Ok(Some(packet)) = self.wire.decode() else {
+                break;
+            };
+            self.on_packet(packet)?;
+        }
+        Ok(false)
+    }
 }

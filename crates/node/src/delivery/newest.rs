@@ -24,6 +24,11 @@ impl Key {
             Self::of_publisher(publisher).0,
         ))
     }
+
+    /// Returns this key's bit in a small set of keys, which others may share.
+    pub(crate) fn bit(self) -> u128 {
+        1 << (self.0 % 128)
+    }
 }
 
 /// The largest number recorded for each key. Keys can share a slot, so a result may be too large, but never

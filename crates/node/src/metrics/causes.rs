@@ -256,6 +256,8 @@ pub(crate) enum CloseCause {
     Protocol,
     Takeover,
     TokenExpired,
+    Behind,
+    Upgrade,
 }
 
 impl CloseCause {
@@ -320,6 +322,16 @@ impl CloseCause {
                 "node_down",
                 ReasonCode::UseAnotherServer,
                 "this node cannot reach a majority of the cluster; try another node",
+            ),
+            Self::Behind => row(
+                "behind",
+                ReasonCode::UseAnotherServer,
+                "this node has fallen behind the cluster and missed messages; try another node",
+            ),
+            Self::Upgrade => row(
+                "upgrade",
+                ReasonCode::ServerBusy,
+                "the cluster was upgraded; reconnect to change this subscription",
             ),
             Self::NoQuorum => row(
                 "no_quorum",

@@ -11,6 +11,23 @@ use super::pending::Pending;
 use crate::connection::Connection;
 
 impl Connection {
+    /// Returns the options with which a requested subscription is created.
+    pub(super) fn effective_options(
+        &self,
+        wanted: &codec::Subscription,
+    ) -> codec::SubscriptionOptions {
+        let mut options = wanted.options;
+        options.qos = options.qos.min(self.broker.config.mqtt.max_qos);
+        if self.wire.decoder.is_bridge() {
+            // A bridge must not get its own messages back, and must see the RETAIN flag as
+            // published. MQTT 5.0 has options for both, but No Local is not allowed on a
+            // shared subscription.
+            options.no_local = !wanted.filter.is_shared();
+            options.retain_as_published = true;
+        }
+        options
+    }
+
     /// Records that a subscription is about to be removed, or replaced by one at QoS 0.
     pub(super) fn record_lowering(&mut self, filter: &TopicFilter) {
         let before = self
