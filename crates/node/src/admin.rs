@@ -63,12 +63,6 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::backup::EXPLICIT_CONFIRMATION;
-pub(crate) use self::config::Reload;
-pub(crate) use self::publish::{OwnMessage, publish_own};
-pub(crate) use self::token::Tokens;
-pub(crate) use self::token::digest_in;
-
 use self::authorization::Guard;
 use self::config::Reloads;
 use self::listener::{BoundedListener, Remote};
@@ -77,12 +71,18 @@ use crate::admin::query::Cluster;
 use crate::api::config::{ConfigReloaded, TlsReloaded};
 use crate::api::problem::ProblemCode;
 use crate::base::audit::Trigger;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::health::Health;
 use crate::config::{AdminConfig, Entry};
 use crate::error::{CredentialsError, StartError};
 use crate::metrics::Exporter;
 use crate::transport::ListenerCertificate;
+
+pub(crate) use self::backup::EXPLICIT_CONFIRMATION;
+pub(crate) use self::config::Reload;
+pub(crate) use self::publish::{OwnMessage, publish_own};
+pub(crate) use self::token::Tokens;
+pub(crate) use self::token::digest_in;
 
 /// The maximum number of concurrent connections; further ones wait in the listen backlog.
 pub(crate) const CONNECTIONS_MAX: usize = 64;

@@ -8,6 +8,7 @@ pub(crate) mod file_system;
 pub(crate) mod file_watch;
 pub(crate) mod memory;
 pub(crate) mod network;
+pub(crate) mod node_list;
 pub(crate) mod pattern;
 pub(crate) mod pem;
 pub(crate) mod postgres_url;

@@ -46,8 +46,8 @@ use self::retained::{Resend, Versions};
 use self::retry::{Backoff, Progress};
 use self::subscriber::Subscriber;
 use crate::api::bridges::BridgeState;
+use crate::broker::Broker;
 use crate::cluster::bridges::{self, Activity};
-use crate::cluster::broker::Broker;
 use crate::cluster::health::Check;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
 
@@ -99,8 +99,8 @@ pub(crate) async fn run(broker: Arc<Broker>, bridge: Arc<BridgeConfig>) {
 
 /// Returns whether this node runs the bridge or sink of a session: it serves clients, and leads the shard.
 pub(crate) fn is_owner(broker: &Broker, client_id: &ClientId) -> bool {
-    let serves = broker.serving().is_some() && broker.drain.admit().is_ok();
-    serves && broker.leads(broker.shard_of(client_id))
+    let serves = broker.cluster.serving().is_some() && broker.drain.admit().is_ok();
+    serves && broker.cluster.leads(broker.cluster.shard_of(client_id))
 }
 
 /// Keeps this node unready until every bridge queues its outgoing messages, and `sinks` has completed.
@@ -109,10 +109,10 @@ pub(crate) fn await_queues(broker: Arc<Broker>, sinks: impl Future) -> impl Futu
     let tasks = bridges.filter_map(|bridge| BridgeTask::new(&broker, &bridge, Direction::Out));
     let tasks: Vec<BridgeTask> = tasks.collect();
     if !tasks.is_empty() || !broker.config.sinks.is_empty() {
-        broker.health.fail(Check::Bridges, "starting");
+        broker.cluster.health.fail(Check::Bridges, "starting");
     }
     async move {
-        while broker.serving().is_none() {
+        while broker.cluster.serving().is_none() {
             sleep(POLL_INTERVAL).await;
         }
         let created = futures::future::join_all(tasks.iter().map(BridgeTask::create_session));
@@ -122,7 +122,7 @@ pub(crate) fn await_queues(broker: Arc<Broker>, sinks: impl Future) -> impl Futu
         {
             tracing::warn!("timed out creating the sessions of the bridges and sinks");
         }
-        broker.health.pass(Check::Bridges);
+        broker.cluster.health.pass(Check::Bridges);
     }
 }
 

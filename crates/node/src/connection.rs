@@ -61,7 +61,7 @@ use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::base::thresholds::Threshold;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::blocked::Gate;
 use crate::connection::client::Client;
 use crate::connection::drain::DrainState;
@@ -154,14 +154,14 @@ impl Connection {
         };
         Self {
             gate: Gate {
-                rates: ClientRates::new(&broker.limits(), arrived),
+                rates: ClientRates::new(&broker.cluster.limits(), arrived),
                 ..Gate::default()
             },
             aliases: Aliases {
                 inbound: InboundAliases::default(),
                 outbound: OutboundAliases::new(client.topic_alias_maximum.min(topic_alias_max)),
             },
-            routing: Routing::new(broker.shards.count()),
+            routing: Routing::new(broker.cluster.shards.count()),
             has_lowered_qos: false,
             broker,
             local,
@@ -226,7 +226,7 @@ impl Connection {
         if has_news && self.local.ended.is_cancelled() {
             return Err(End::IncarnationOver);
         }
-        if has_news && self.broker.liveness.lease.is_closing() {
+        if has_news && self.broker.cluster.liveness.lease.is_closing() {
             return Err(End::closed(CloseCause::NoQuorum));
         }
         if let Some(end) = self
@@ -243,14 +243,14 @@ impl Connection {
         self.follow_forwarding();
         self.retry_waiting();
         self.take_packets()?;
-        let mut held = self.broker.liveness.lease.is_held();
+        let mut held = self.broker.cluster.liveness.lease.is_held();
         if held {
             self.refresh_policy()?;
             self.deliver()?;
             self.read_retained()?;
             self.deliver()?;
             self.settle_sender()?;
-            held = self.broker.liveness.lease.is_held();
+            held = self.broker.cluster.liveness.lease.is_held();
         }
         if held {
             self.acknowledge_unread();

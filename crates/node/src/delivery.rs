@@ -14,6 +14,7 @@ pub(crate) mod mail;
 pub(crate) mod mailbox;
 pub(crate) mod member_load;
 pub(crate) mod newest;
+pub(crate) mod outbox_targets;
 pub(crate) mod paused_publishers;
 pub(crate) mod peer_stream;
 pub(crate) mod peer_streams;

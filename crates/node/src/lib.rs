@@ -8,6 +8,7 @@ mod admin;
 mod api;
 mod base;
 mod bridge;
+mod broker;
 mod cli;
 mod cluster;
 mod config;
@@ -226,7 +227,7 @@ async fn serve(
     admin.on_config_reload(reload_handler(&reloader, Reloader::reload));
     admin.on_tls_reload(reload_handler(&reloader, Reloader::reload_tls));
     // A caller that waits for startup may query the cluster immediately, so attach first.
-    server.broker().health.started();
+    server.broker().cluster.health.started();
     notify_systemd(NotifyState::Ready);
     let mut watch_credentials = pin!(Arc::clone(&reloader).watch_credentials());
     loop {

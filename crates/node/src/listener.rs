@@ -7,25 +7,22 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket::Socket;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::health::Check;
 use crate::config::ListenerConfig;
 use crate::connection::{self, Connection};
 use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
-use crate::metrics::count;
-use crate::metrics::refusals;
+use crate::metrics::{count, refusals};
 use crate::open_files::ClientFiles;
-use crate::transport::Origin;
-use crate::transport::{Accepted, Gate, Refusal};
-
-use socket::Socket;
+use crate::transport::{Accepted, Gate, Origin, Refusal};
 
 /// The delay after `accept` fails, for example because the host is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -149,12 +146,12 @@ pub(crate) async fn listen(
                 Err(error) => {
                     let reason = error.to_string();
                     tracing::error!(reason, "cannot reopen the listener");
-                    broker.health.fail(Check::Listeners, &reason);
+                    broker.cluster.health.fail(Check::Listeners, &reason);
                 }
             }
             sleep(BIND_RETRY_DELAY).await;
         };
-        broker.health.pass(Check::Listeners);
+        broker.cluster.health.pass(Check::Listeners);
     }
 }
 

@@ -18,10 +18,9 @@ use crate::api::config::{ConfigReloaded, TlsReloaded};
 use crate::base::audit::{self, Trigger};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
-use crate::config::logging;
+use crate::broker::Broker;
 use crate::config::value::Origin;
-use crate::config::{AuthConfig, Config, Entry, Loaded, rule_warnings};
+use crate::config::{AuthConfig, Config, Entry, Loaded, logging, rule_warnings};
 use crate::error::StartError;
 use crate::metrics::count;
 use crate::transport::TrustReload;
@@ -109,7 +108,7 @@ impl Reloader {
     fn reload_changed_credentials(&self) {
         let mut files = self.credentials.lock();
         if files.auth_files.poll() {
-            let access = self.broker.access();
+            let access = self.broker.cluster.access();
             let reloaded = self
                 .broker
                 .reload_access(&files.auth, access.configured_rules());
@@ -181,7 +180,7 @@ impl Reloader {
         let mut files = self.credentials.lock();
         let auth_files = FileWatch::new(config.auth.files());
         // Run the fallible steps first, so that a failure changes nothing.
-        let security = self.broker.shards.dialer().security();
+        let security = self.broker.cluster.shards.dialer().security();
         let secret = ClusterSecret::new(&self.broker.config, security);
         let new_secret = secret.as_ref().map(ClusterSecret::read).transpose()?;
         self.broker.reload_access(&config.auth, &config.acl)?;

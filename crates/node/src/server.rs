@@ -11,8 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_store::{
-    Forwarder, IdentifyService, NodeId, OnApplied, PeerSecurity, ProposalService, RaftService,
-    ShardId, Shards, Store,
+    IdentifyService, NodeId, OnApplied, PeerSecurity, ProposalService, RaftService, ShardId,
+    Shards, Store,
 };
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -29,32 +29,29 @@ use crate::admin::query::QueryService;
 use crate::admin::{gauges, sys_topics};
 use crate::base::data_dir::DataDir;
 use crate::base::{clock, ticks};
+use crate::broker::Broker;
 use crate::cluster::bridges::Bridges;
-use crate::cluster::broker::Broker;
 use crate::cluster::disk::{self, Disk};
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
-use crate::cluster::epochs::{Epochs, record_epochs};
+use crate::cluster::epochs::record_epochs;
 use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::histories::{self, Histories};
 use crate::cluster::join::JoinCheck;
-use crate::cluster::liveness_setup::new_liveness;
 use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::migration::Migration;
 use crate::cluster::overload::{self, Overload};
-use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::peers::PeerService;
 use crate::cluster::progress::{self, Stalls};
 use crate::cluster::provider_keys::{self, ProviderKeys};
 use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::sinks::Sinks;
 use crate::cluster::upgrade::Upgrade;
-use crate::cluster::visibility::Visibility;
 use crate::cluster::{
-    failure_detection, heartbeat, incarnations, leader_duties, members as membership,
-    message_expiry, outbox, partitions, peer_probe, settings, slow_subscribers, steps, wills,
+    Cluster, failure_detection, first_user, heartbeat, incarnations, leader_duties,
+    members as membership, message_expiry, outbox, partitions, peer_probe, slow_subscribers, steps,
+    wills,
 };
 use crate::config::{Config, logging};
 use crate::delivery::pressure::Pressure;
@@ -227,7 +224,11 @@ impl Server {
             tasks: JoinSet::new(),
             exporter: collector.map(|collector| Exporter::start(collector, sample, count::spans)),
         };
-        server.broker.epochs.record(&server.broker.shards);
+        server
+            .broker
+            .cluster
+            .epochs
+            .record(&server.broker.cluster.shards);
         server.spawn_cluster(cluster_socket);
         server.spawn_outboxes();
         for listener in listeners {
@@ -236,7 +237,7 @@ impl Server {
                 .tasks
                 .spawn(listen(broker, listener, connections.clone(), files.clone()));
         }
-        server.broker.health.pass(Check::Listeners);
+        server.broker.cluster.health.pass(Check::Listeners);
         Ok(server)
     }
 
@@ -244,7 +245,10 @@ impl Server {
         let broker = &self.broker;
         let logins = SharedLogins::new(broker);
         if let Some(socket) = socket {
-            let (dialer, history) = (broker.shards.dialer(), broker.shards.history());
+            let (dialer, history) = (
+                broker.cluster.shards.dialer(),
+                broker.cluster.shards.history(),
+            );
             let own = Arc::clone(broker);
             if let Some(source) = clock::pausing_clock_source() {
                 tracing::info!(
@@ -256,8 +260,8 @@ impl Server {
                 .add_service(IdentifyService::server(dialer, history, move |caller| {
                     own.introduction(caller)
                 }))
-                .add_service(RaftService::new(Arc::clone(&broker.shards)))
-                .add_service(ProposalService::server(Arc::clone(&broker.shards)))
+                .add_service(RaftService::new(Arc::clone(&broker.cluster.shards)))
+                .add_service(ProposalService::server(Arc::clone(&broker.cluster.shards)))
                 .add_service(InterceptedService::new(
                     PeerService::server(Arc::clone(broker)),
                     dialer.clone(),
@@ -284,7 +288,7 @@ impl Server {
         self.tasks.spawn(histories::run(Arc::clone(broker)));
         self.tasks.spawn(incarnations::run(Arc::clone(broker)));
         self.tasks.spawn(leader_duties::run(Arc::clone(broker)));
-        self.tasks.spawn(record_epochs(Arc::clone(broker)));
+        self.tasks.spawn(record_epochs(Arc::clone(&broker.cluster)));
         self.tasks
             .spawn(readiness::watch_health(Arc::clone(broker)));
         self.tasks
@@ -300,9 +304,9 @@ impl Server {
         self.tasks.spawn(logins.run());
         self.tasks.spawn(provider_keys::run(Arc::clone(broker)));
         self.tasks
-            .spawn(settings::create_first_user(Arc::clone(broker)));
+            .spawn(first_user::create_first_user(Arc::clone(broker)));
         self.tasks
-            .spawn(settings::warn_without_rules(Arc::clone(broker)));
+            .spawn(first_user::warn_without_rules(Arc::clone(broker)));
         self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
         self.spawn_bridges_and_sinks();
     }
@@ -322,7 +326,7 @@ impl Server {
 
     fn spawn_outboxes(&mut self) {
         let broker = &self.broker;
-        let shards = || (0..broker.shards.count()).map(ShardId);
+        let shards = || (0..broker.cluster.shards.count()).map(ShardId);
         for source in shards() {
             for target in shards().filter(|target| *target != source) {
                 self.tasks
@@ -354,7 +358,7 @@ impl Server {
             if let Some(reason) = self.broker.fatal_error.get() {
                 return StartError::Usage(reason.clone());
             }
-            if let Some(failure) = self.broker.shards.storage_health().failure {
+            if let Some(failure) = self.broker.cluster.shards.storage_health().failure {
                 return store::failure(&failure);
             }
         }
@@ -375,13 +379,13 @@ impl Server {
                 self.broker.close_clients().await;
             }
         }
-        let leased = self.broker.leased();
+        let leased = self.broker.cluster.leased();
         self.tasks.shutdown().await;
-        if let Some(local) = leased.filter(|_| !self.broker.peers().is_empty()) {
+        if let Some(local) = leased.filter(|_| !self.broker.cluster.peers().is_empty()) {
             incarnations::retire(&self.broker, &local).await;
         }
         logging::stopping();
-        let flushed = self.broker.shards.shutdown().await;
+        let flushed = self.broker.cluster.shards.shutdown().await;
         if let Some(exporter) = self.exporter {
             exporter.stop().await;
         }
@@ -397,48 +401,29 @@ fn broker(
     tls: Arc<TlsStore>,
     drain: Drain,
 ) -> Arc<Broker> {
-    let node = NodeId(config.node.id);
-    let forwarder = Forwarder::new(Arc::clone(&shards));
-    let visibility = Visibility::new(shards.dialer());
+    let cluster = Arc::new(Cluster::new(config, shards, dispatch, health));
+    let config = Arc::clone(&cluster.config);
     let buffers_max = usize::try_from(config.limits.buffers_max_bytes).unwrap_or(usize::MAX);
-    let liveness = new_liveness(&config, shards.dialer());
-    liveness.lease.count_with(&dispatch.members(), node);
-    {
-        let shards = Arc::clone(&shards);
-        health.watch_fsyncs(move || shards.storage_health().oldest_pending);
-    }
     let overload = Overload::new(&config.limits, config.mqtt.connect_timeout);
-    let limits = watch::Sender::new(Arc::new(config.limits.clone()));
     Arc::new(Broker {
         config,
-        started: clock::now(),
-        node,
-        shards,
-        forwarder: Arc::new(forwarder),
-        dispatch,
-        liveness,
-        health,
-        reports: PeerReports::default(),
+        cluster,
         histories: Histories::default(),
         provider_keys: ProviderKeys::default(),
         bridges: Bridges::default(),
         sinks: Sinks::default(),
         ages: MessageAges::default(),
         groups: Groups::default(),
-        visibility: Arc::new(visibility),
         pressure: Pressure::new(buffers_max),
-        limits,
         overload,
         outbox_full: watch::Sender::new(false),
         logins: Logins::new(),
         tls,
         drain,
-        epochs: Epochs::default(),
         responsiveness: Responsiveness::default(),
         stalls: Stalls::default(),
         disk: Disk::default(),
         upgrade: Upgrade::default(),
-        migration: Migration::default(),
         fatal_error: OnceLock::new(),
     })
 }

@@ -29,7 +29,7 @@ use self::writer::Writer;
 use crate::api::bridges::BridgeState;
 use crate::base::ticks;
 use crate::bridge::{POLL_INTERVAL, is_owner};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::sinks::queue::{self, Queue, QueueError};
 use crate::config::SinkConfig;
 use crate::metrics::count;
@@ -60,10 +60,13 @@ pub(crate) async fn await_queues(broker: Arc<Broker>) {
     let create = async |sink: &SinkConfig| {
         queue::create(&broker, sink).await;
         let listener = at_most_once::client_id(sink);
-        let is_listening = || listener.as_ref().is_none_or(|it| broker.knows(it));
-        timeout(LISTENER_TIMEOUT, broker.dispatch.routes.until(is_listening))
-            .await
-            .ok();
+        let is_listening = || listener.as_ref().is_none_or(|it| broker.cluster.knows(it));
+        timeout(
+            LISTENER_TIMEOUT,
+            broker.cluster.dispatch.routes.until(is_listening),
+        )
+        .await
+        .ok();
     };
     join_all(broker.config.sinks.iter().map(create)).await;
 }
@@ -74,7 +77,7 @@ async fn keep_queue(broker: &Broker, sink: &SinkConfig) {
     loop {
         ticks::pause(REVIEW_INTERVAL).await;
         if let Some(queue) = Queue::of(broker, &sink.name)
-            && broker.serving().is_some()
+            && broker.cluster.serving().is_some()
             && queue.is_missing()
         {
             // The owner reports why a declaration fails.

@@ -119,7 +119,7 @@ fn critical(name: AlertName, node: Option<u16>, detail: String) -> Alert {
 }
 
 fn count_voters(cluster: &Cluster, nodes: &Nodes) -> Voters {
-    let members = cluster.broker.members();
+    let members = cluster.broker.cluster.members();
     let is_down = |node: &NodeId| matches!(nodes.get(node), Some(NodeStatus::Unreachable));
     let is_ready = |node: &NodeId| matches!(nodes.get(node), Some(NodeStatus::Reported(report)) if report.ready);
     Voters {
@@ -133,6 +133,7 @@ fn cluster_alerts(cluster: &Cluster) -> Vec<Alert> {
     let mut alerts = Vec::new();
     let leaderless: Vec<String> = cluster
         .broker
+        .cluster
         .shards
         .iter()
         .filter(|shard| !shard.has_working_leader())
@@ -177,7 +178,12 @@ fn risk_alerts(nodes: &Nodes) -> Vec<Alert> {
 
 /// Returns an alert for each shard whose replicas differ.
 fn replica_alerts(cluster: &Cluster, nodes: &Nodes) -> Vec<Alert> {
-    let shards = cluster.broker.shards.iter().map(raft_store::Shard::id);
+    let shards = cluster
+        .broker
+        .cluster
+        .shards
+        .iter()
+        .map(raft_store::Shard::id);
     shards
         .filter_map(|shard| compare_replicas(nodes, shard).difference(shard))
         .map(|difference| critical(AlertName::ReplicasDiffer, None, difference))

@@ -30,7 +30,7 @@ use super::request::{Json, NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::Empty;
 use crate::api::cluster::BackupConfirmed;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::incarnations::apply_committed;
 use crate::metrics::count;
 
@@ -155,6 +155,7 @@ async fn finish(writing: JoinHandle<Result<(), BackupError>>, success: Success) 
 /// Waits until this node has applied everything that any node acknowledged before the call.
 async fn catch_up(broker: &Broker) -> Result<(), Problem> {
     let local = broker
+        .cluster
         .dispatch
         .incarnation()
         .ok_or_else(Problem::no_quorum)?;
@@ -168,7 +169,7 @@ type Chunks = mpsc::Sender<Bytes>;
 
 /// Writes the backup to `chunks`, and blocks until all of it is sent.
 fn write(broker: &Broker, started: oneshot::Sender<()>, chunks: Chunks) -> Result<(), BackupError> {
-    let members = broker.members();
+    let members = broker.cluster.members();
     let members = members.members.iter();
     let members = members.map(|(node, member)| (*node, member.address.clone()));
     let writer = ChunkWriter {
@@ -180,7 +181,7 @@ fn write(broker: &Broker, started: oneshot::Sender<()>, chunks: Chunks) -> Resul
         started.send(()).ok();
     };
     let to = BufWriter::with_capacity(CHUNK_BYTES, writer);
-    let written = broker.shards.back_up(members, on_start, to);
+    let written = broker.cluster.shards.back_up(members, on_start, to);
     match &written {
         Ok(()) => tracing::info!("backup written"),
         Err(error) => tracing::warn!(%error, "backup failed"),

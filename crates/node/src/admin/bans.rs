@@ -40,7 +40,7 @@ pub(super) async fn list(
 ) -> Reply<BanPage> {
     let limit = limit(params.limit)?;
     let from: Option<String> = cursor::decode(params.cursor.as_deref())?;
-    let policy = state.cluster()?.broker.current_access().await?;
+    let policy = state.cluster()?.broker.cluster.current_access().await?;
     let all = cluster_bans::starting_at(&policy.users.settings, &from.unwrap_or_default());
     let mut all = all.filter(|(_, terms)| terms.is_in_force()).map(describe);
     ok(BanPage {
@@ -67,7 +67,7 @@ pub(super) async fn add(
             "invalid --for (API: for_s) of 0 seconds: omit it for a permanent ban",
         ));
     }
-    broker.current_access().await?;
+    broker.cluster.current_access().await?;
     let now = SystemTime::now();
     let terms = Terms {
         reason,
@@ -96,7 +96,7 @@ pub(super) async fn add(
         wanted.insert(target.setting(), Some(value.clone()));
         Ok(wanted)
     };
-    broker.change_settings(add).await?;
+    broker.cluster.change_settings(add).await?;
     ok(describe((target, terms)))
 }
 
@@ -106,7 +106,7 @@ pub(super) async fn remove(
     Params(params): Params<RemoveParams>,
 ) -> Reply<BanRemoved> {
     let (broker, target) = (&state.cluster()?.broker, parse(&params.target)?);
-    let policy = broker.current_access().await?;
+    let policy = broker.cluster.current_access().await?;
     if cluster_bans::find(&policy.users.settings, [target.clone()].into_iter()).is_none() {
         return Err(Problem::not_found(format!(
             "no ban of {:?} is stored in the cluster: see also auth.ban_file",
@@ -114,7 +114,7 @@ pub(super) async fn remove(
         )));
     }
     let remove = |_: &Settings| Ok(Wanted::from([(target.setting(), None)]));
-    broker.change_settings(remove).await?;
+    broker.cluster.change_settings(remove).await?;
     ok(BanRemoved {
         removed: target.to_string(),
     })

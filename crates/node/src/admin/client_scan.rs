@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use codec::ClientId;
 use raft_store::{Machine, ShardId};
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// The upper and lower bounds on the number of clients read from a shard in one batch.
 const PAGE_MAX: usize = 256;
@@ -45,7 +45,7 @@ impl<'a, T> Scan<'a, T> {
         after: Option<&ClientId>,
         wanted: usize,
     ) -> Self {
-        let shards = broker.shards.count();
+        let shards = broker.cluster.shards.count();
         let page = wanted.div_ceil(usize::from(shards.max(1)));
         let buffer = |shard| ShardBuffer {
             shard: ShardId(shard),
@@ -67,7 +67,7 @@ impl<'a, T> Scan<'a, T> {
             if !buffer.page.is_empty() || buffer.at_end {
                 continue;
             }
-            let Some(shard) = self.broker.shards.shard(buffer.shard) else {
+            let Some(shard) = self.broker.cluster.shards.shard(buffer.shard) else {
                 buffer.at_end = true;
                 continue;
             };

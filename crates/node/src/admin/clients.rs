@@ -297,11 +297,13 @@ pub(super) async fn close(
 ) -> Result<bool, Problem> {
     cluster.kick(holder).await?;
     let is_open = || {
-        let shard = cluster.broker.shard_of(&view.client_id);
-        let now =
-            cluster.broker.shards.shard(shard).and_then(|shard| {
-                shard.with_machine(|machine| machine.session_view(&view.client_id))
-            });
+        let shard = cluster.broker.cluster.shard_of(&view.client_id);
+        let now = cluster
+            .broker
+            .cluster
+            .shards
+            .shard(shard)
+            .and_then(|shard| shard.with_machine(|machine| machine.session_view(&view.client_id)));
         now.is_some_and(|now| now.holder == Some(holder))
     };
     let deadline = tokio::time::Instant::now() + CLOSE_TIMEOUT;
@@ -318,9 +320,10 @@ pub(super) async fn close(
 /// connection that was taken over is recorded as closed.
 pub(super) fn find(cluster: &Cluster, name: &Name) -> Result<(ShardId, SessionView), Problem> {
     let client_id = name.client_id()?;
-    let shard = cluster.broker.shard_of(&client_id);
+    let shard = cluster.broker.cluster.shard_of(&client_id);
     let view = cluster
         .broker
+        .cluster
         .shards
         .shard(shard)
         .and_then(|shard| shard.with_machine(|machine| machine.session_view(&client_id)));

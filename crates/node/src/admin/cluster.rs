@@ -35,15 +35,15 @@ pub(super) async fn cluster(
     let cluster = state.cluster()?;
     let broker = &cluster.broker;
     let nodes = cluster.nodes().await;
-    let stored = statistics::stored(broker);
+    let stored = statistics::stored(&broker.cluster);
     let tolerance = broker.fault_tolerance();
     ok(api::cluster::Cluster {
         name: broker.config.cluster.name.clone(),
         cluster_id: broker.history().map(|history| history.id.to_string()),
         history_conflicts: history_conflicts(cluster),
         broken_links: broken_links(cluster),
-        asked: broker.node.0,
-        has_quorum: broker.liveness.lease.is_held(),
+        asked: broker.cluster.node.0,
+        has_quorum: broker.cluster.liveness.lease.is_held(),
         failures_tolerated: Some(tolerance.failures_tolerated()),
         critical_nodes: tolerance.critical_nodes().map(|node| node.0).collect(),
         risks: stalled_nodes(&nodes)
@@ -78,7 +78,7 @@ fn history_conflicts(cluster: &Cluster) -> Vec<HistoryConflict> {
 }
 
 pub(super) fn broken_links(cluster: &Cluster) -> Vec<BrokenLink> {
-    let links = cluster.broker.liveness.broken_links().into_iter();
+    let links = cluster.broker.cluster.liveness.broken_links().into_iter();
     links
         .map(|link| BrokenLink {
             from: link.from,
@@ -89,12 +89,12 @@ pub(super) fn broken_links(cluster: &Cluster) -> Vec<BrokenLink> {
 
 /// Returns the last time that each node rejoined with a new log or was removed.
 fn member_events(cluster: &Cluster) -> Vec<MemberEvent> {
-    let Some(zero) = cluster.broker.shards.shard(ShardId::ZERO) else {
+    let Some(zero) = cluster.broker.cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let mut events = zero.with_machine(|machine| machine.later_replicas().collect::<Vec<_>>());
     // A current member without a log has not been removed; it has yet to join.
-    let members = cluster.broker.members();
+    let members = cluster.broker.cluster.members();
     events.retain(|(node, later)| {
         !later.replica.is_tombstone() || !members.members.contains_key(node)
     });
@@ -232,16 +232,21 @@ pub(super) async fn transfer(
 ) -> Reply<Transfers> {
     let cluster = state.cluster()?;
     let to = NodeId(body.to);
-    if !cluster.broker.is_member(to) {
+    if !cluster.broker.cluster.is_member(to) {
         return Err(Problem::bad_request(not_a_member(to)));
     }
-    let shards = cluster.broker.shards.iter().map(raft_store::Shard::id);
+    let shards = cluster
+        .broker
+        .cluster
+        .shards
+        .iter()
+        .map(raft_store::Shard::id);
     let targets: Vec<(ShardId, NodeId)> = shards
         .filter(|shard| body.shard.is_none_or(|wanted| shard.0 == wanted))
         .map(|shard| (shard, to))
         .collect();
     if let Some(shard) = body.shard.filter(|_| targets.is_empty()) {
-        let last = cluster.broker.shards.count().saturating_sub(1);
+        let last = cluster.broker.cluster.shards.count().saturating_sub(1);
         return Err(Problem::bad_request(format!(
             "shard {shard} does not exist: the highest shard number is {last}"
         )));
@@ -258,6 +263,7 @@ pub(super) async fn balance(
     let cluster = state.cluster()?;
     let targets = cluster
         .broker
+        .cluster
         .shards
         .iter()
         .filter_map(|shard| Some((shard.id(), shard.status().preferred_leader?)))
@@ -273,6 +279,7 @@ async fn transfer_all(cluster: &Cluster, targets: Vec<(ShardId, NodeId)>) -> Rep
     for (shard, to) in targets {
         let leader = cluster
             .broker
+            .cluster
             .shards
             .shard(shard)
             .and_then(|shard| shard.leader());
@@ -298,7 +305,7 @@ async fn transfer_all(cluster: &Cluster, targets: Vec<(ShardId, NodeId)>) -> Rep
 
 fn member(cluster: &Cluster, name: &Name) -> Result<NodeId, Problem> {
     let node = name.node()?;
-    if cluster.broker.is_member(node) {
+    if cluster.broker.cluster.is_member(node) {
         return Ok(node);
     }
     Err(Problem::not_found(not_a_member(node)))
@@ -310,7 +317,12 @@ fn not_a_member(node: NodeId) -> String {
 
 /// Describes each shard as seen by the local replica.
 fn shard_summaries(cluster: &Cluster) -> Vec<ShardSummary> {
-    let statuses = cluster.broker.shards.iter().map(raft_store::Shard::status);
+    let statuses = cluster
+        .broker
+        .cluster
+        .shards
+        .iter()
+        .map(raft_store::Shard::status);
     statuses
         .map(|status| ShardSummary {
             shard: status.shard.0,
@@ -353,21 +365,25 @@ fn node_summary(cluster: &Cluster, node: NodeId, status: &NodeStatus) -> NodeSum
     let report = status.report();
     let (state, reason) = node_state(status);
     let led = broker
+        .cluster
         .shards
         .iter()
         .filter(|shard| shard.leader() == Some(node));
     NodeSummary {
         id: node.0,
         name: report.map(|report| report.name.clone()),
-        address: report.map_or_else(|| broker.address_of(node), |report| report.address.clone()),
+        address: report.map_or_else(
+            || broker.cluster.address_of(node),
+            |report| report.address.clone(),
+        ),
         answers: state != NodeState::NoAnswer,
         ready: state == NodeState::Ready,
         state: Some(state),
         reason,
         drain: report.map(|report| report.drain.clone()),
-        membership: Some(membership(broker.members().members.get(&node))),
-        shards_voted_in: Some(broker.shards.voted_in(node)),
-        replica: Some(broker.shards.replica_of(node).to_string()),
+        membership: Some(membership(broker.cluster.members().members.get(&node))),
+        shards_voted_in: Some(broker.cluster.shards.voted_in(node)),
+        replica: Some(broker.cluster.shards.replica_of(node).to_string()),
         version: report.map(|report| report.version.clone()),
         revision: report.map(|report| report.revision.clone()),
         uptime_s: report.map(|report| report.uptime_s),

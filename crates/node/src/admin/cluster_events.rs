@@ -10,7 +10,7 @@ use tokio::time::interval;
 
 use crate::api::events::Event;
 use crate::api::nodes::DrainStage;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -26,14 +26,14 @@ struct Observation {
 
 impl Observation {
     fn now(broker: &Broker) -> Self {
-        let shards = broker.shards.iter();
-        let reports = broker.health.reports().into_iter();
+        let shards = broker.cluster.shards.iter();
+        let reports = broker.cluster.health.reports().into_iter();
         Self {
             leaders: shards
                 .map(|shard| (shard.id(), (shard.leader(), shard.term())))
                 .collect(),
-            live: broker.live_nodes(),
-            has_lease: broker.liveness.lease.is_held(),
+            live: broker.cluster.live_nodes(),
+            has_lease: broker.cluster.liveness.lease.is_held(),
             drain: broker.drain.stage().into(),
             checks: reports
                 .map(|report| (report.name, (report.ok, report.reason)))

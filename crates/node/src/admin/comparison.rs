@@ -21,7 +21,7 @@ use crate::api::Empty;
 use crate::api::nodes::ReplicaStatus;
 use crate::api::shards::{ComparisonResult, ComparisonStarted};
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::metrics::count;
 
 /// How long a request waits for a shard to have a leader.
@@ -149,8 +149,8 @@ pub(super) async fn compare(
     Json(_): Json<Empty>,
 ) -> Reply<ComparisonStarted> {
     let broker = &state.cluster()?.broker;
-    broker.current_access().await?;
-    for shard in broker.shards.iter().map(Shard::id) {
+    broker.cluster.current_access().await?;
+    for shard in broker.cluster.shards.iter().map(Shard::id) {
         start(broker, shard).await.map_err(|error| {
             Problem::unavailable(format!(
                 "cannot start the comparison of shard {shard}: {error}"
@@ -158,7 +158,7 @@ pub(super) async fn compare(
         })?;
     }
     ok(ComparisonStarted {
-        shards: broker.shards.count(),
+        shards: broker.cluster.shards.count(),
     })
 }
 
@@ -166,7 +166,11 @@ pub(super) async fn compare(
 async fn start(broker: &Broker, shard: ShardId) -> Result<(), WriteError> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        match broker.propose_idempotent(shard, &[Command::Compare]).await {
+        match broker
+            .cluster
+            .propose_idempotent(shard, &[Command::Compare])
+            .await
+        {
             Ok(_) => return Ok(()),
             Err(error) if Instant::now() >= deadline => return Err(error),
             Err(_) => sleep(START_RETRY_INTERVAL).await,
@@ -196,18 +200,23 @@ async fn start_if_due(broker: &Broker, started: Instant) {
         None => started.elapsed() >= INITIAL_DELAY,
         Some(last) => last.since.elapsed() >= COMPARE_INTERVAL,
     };
-    let mut led = broker.shards.iter().filter(|shard| shard.is_leader());
+    let mut led = broker
+        .cluster
+        .shards
+        .iter()
+        .filter(|shard| shard.is_leader());
     let is_reading = |shard: &Shard| {
         let last = shard.status().compared;
         last.is_some_and(|last| !last.is_final)
     };
-    if broker.shards.iter().any(is_reading) || !broker.migration.is_complete() {
+    if broker.cluster.shards.iter().any(is_reading) || !broker.cluster.migration.is_complete() {
         return;
     }
     if let Some(shard) = led.find(is_due) {
         // If there is no majority, the next poll retries.
         drop(
             broker
+                .cluster
                 .propose_idempotent(shard.id(), &[Command::Compare])
                 .await,
         );
@@ -219,6 +228,7 @@ async fn start_if_due(broker: &Broker, started: Instant) {
 async fn report_results(cluster: &Cluster, reported: &mut BTreeMap<ShardId, u64>) {
     let led = cluster
         .broker
+        .cluster
         .shards
         .iter()
         .filter(|shard| shard.is_leader());

@@ -21,8 +21,9 @@ pub(super) fn check(state: &AdminState, headers: &HeaderMap) -> Result<(), Probl
     }
     let broker = &state.cluster()?.broker;
     // Until its first lease, a node may lack the cluster's users. Read the policy afterward.
-    let knows_users = broker.liveness.lease.is_held() || broker.liveness.lease.losses() > 0;
-    if broker.access().has_login_method() {
+    let knows_users =
+        broker.cluster.liveness.lease.is_held() || broker.cluster.liveness.lease.losses() > 0;
+    if broker.cluster.access().has_login_method() {
         let detail = "requests through a proxy need a token: set admin.token_file";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }

@@ -12,16 +12,15 @@ use metrics::gauge;
 use raft_store::{Member, MemberTable, SessionTally, Shard, ShardId};
 
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::groups::backlog;
 use crate::cluster::{bridges, sinks};
 use crate::metrics::group_series::{self, GroupSample};
 use crate::metrics::{
     BRIDGE_BACKLOG_MESSAGES, CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING,
     QUEUED_BYTES, QUEUED_MESSAGES, RETAINED_BYTES, RETAINED_MESSAGES, SESSIONS,
-    SHARED_GROUP_MEMBERS, SUBSCRIPTIONS,
+    SHARED_GROUP_MEMBERS, SUBSCRIPTIONS, count, sums,
 };
-use crate::metrics::{count, sums};
 
 /// The most failing jobs that are counted.
 const FAILING_MAX: usize = 1_000;
@@ -48,18 +47,24 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         tick.tick().await;
         let mut totals = Totals::default();
-        for shard in broker.shards.iter().filter(|shard| shard.is_leader()) {
+        for shard in broker
+            .cluster
+            .shards
+            .iter()
+            .filter(|shard| shard.is_leader())
+        {
             add(&mut totals, shard).await;
         }
-        if let Some(local) = broker.dispatch.incarnation() {
+        if let Some(local) = broker.cluster.dispatch.incarnation() {
             let (exact, wildcard, shared) = local.registry.transient_subscriptions();
             totals.exact = totals.exact.saturating_add(exact);
             totals.wildcard = totals.wildcard.saturating_add(wildcard);
             totals.shared = totals.shared.saturating_add(shared);
         }
         set_gauges(&totals);
-        set_member_gauges(&broker.members());
+        set_member_gauges(&broker.cluster.members());
         broker
+            .cluster
             .shards
             .iter()
             .for_each(|shard| broker.ages.sample(shard));
@@ -84,7 +89,7 @@ fn set_group_gauges(broker: &Broker) {
         label: group_series::label(&group.filter),
     });
     group_series::set(samples.collect());
-    if let Some(zero) = broker.shards.shard(ShardId::ZERO) {
+    if let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) {
         count::groups::failing_jobs(zero.with_machine(|it| it.failing_jobs(FAILING_MAX).len()));
     }
 }

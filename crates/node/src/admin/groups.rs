@@ -17,7 +17,7 @@ use super::response::{Reply, ok};
 use super::{AdminState, cursor, import};
 use crate::api::groups::{Group, GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
 use crate::base::printable::shortened;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::groups::backlog;
 use crate::cluster::proposal::propose;
 use crate::cluster::session_purge;
@@ -139,8 +139,8 @@ pub(super) async fn declare(
         ));
     }
     let dead_letters = dead_letters(&body, &filter, broker)?;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    if !broker.knows(&client_id) {
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
+    if !broker.cluster.knows(&client_id) {
         import::admit(broker, &client_id)?;
     }
     let declaration = Declaration {
@@ -168,7 +168,7 @@ pub(super) async fn remove(
 ) -> Reply<GroupChanged> {
     let broker = &state.cluster()?.broker;
     let (filter, client_id) = parse(&params.filter)?;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let absent = || {
         Problem::not_found(format!(
             "the group {:?} is not declared",
@@ -182,6 +182,7 @@ pub(super) async fn remove(
     let group = Arc::new(filter);
     let jobs = || {
         broker
+            .cluster
             .shards
             .shard(ShardId::ZERO)?
             .with_machine(|it| it.jobs_of(&group))
@@ -236,7 +237,7 @@ fn dead_letters(
 
 /// Returns a sentence about each of the first jobs that keep failing.
 pub(super) fn failing_jobs(broker: &Broker) -> Vec<String> {
-    let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
+    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let failing = zero
@@ -261,7 +262,10 @@ fn reported_members(nodes: &Nodes) -> impl Iterator<Item = &GroupMember> {
 }
 
 fn session(broker: &Broker, client_id: &ClientId) -> Option<SessionView> {
-    let shard = broker.shards.shard(broker.shard_of(client_id))?;
+    let shard = broker
+        .cluster
+        .shards
+        .shard(broker.cluster.shard_of(client_id))?;
     shard.with_machine(|machine| machine.session_view(client_id))
 }
 

@@ -22,13 +22,12 @@ use super::{AdminState, publish};
 use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::base::printable::shortened;
+use crate::broker::Broker;
 use crate::cluster::bridges;
-use crate::cluster::broker::Broker;
 use crate::cluster::overload::{self, SessionKind};
 use crate::cluster::proposal::propose;
 use crate::cluster::settings::Wanted;
-use crate::config::Direction;
-use crate::config::QueueStorage;
+use crate::config::{Direction, QueueStorage};
 use crate::delivery::incarnation::LocalIncarnation;
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other
@@ -58,8 +57,8 @@ pub(super) async fn session(
     // Positions count from 1.
     let offset = body.queue_offset.map(|offset| offset.saturating_add(1));
     let mut import = validate(client_id, body, broker)?;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
-    let shard = broker.shard_of(&import.client_id);
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
+    let shard = broker.cluster.shard_of(&import.client_id);
     let created = match offset {
         Some(offset) if is_bridge => add_backlog(broker, &local, import, offset).await?,
         Some(offset) if !is_next_part(broker, &import, offset)? => false,
@@ -81,7 +80,11 @@ pub(super) async fn wait_until_visible(
     // The response to an entry arrives before the entry counts as seen. After the next entry, it
     // does.
     propose(local, shard, &Command::Barrier).await?;
-    let seen = timeout(VISIBILITY_TIMEOUT, broker.wait_until_in_force(shard)).await;
+    let seen = timeout(
+        VISIBILITY_TIMEOUT,
+        broker.cluster.wait_until_in_force(shard),
+    )
+    .await;
     seen.map_err(|_elapsed| {
         Problem::unavailable(
             "timed out waiting for all nodes to see the session: retry the request",
@@ -95,7 +98,7 @@ pub(super) async fn store(
     local: &LocalIncarnation,
     import: ImportSession,
 ) -> Result<bool, Problem> {
-    let shard = broker.shard_of(&import.client_id);
+    let shard = broker.cluster.shard_of(&import.client_id);
     let response = propose(local, shard, &Command::ImportSession(Box::new(import))).await?;
     let is_stored = response == ShardResponse::Done;
     if !is_stored && response != ShardResponse::Refused(Refusal::NotOwner) {
@@ -108,7 +111,10 @@ pub(super) async fn store(
 
 /// Returns a hosted session, and the position of its next delivery.
 fn progress(broker: &Broker, client_id: &ClientId) -> Option<(StoredSession, u64)> {
-    let shard = broker.shards.shard(broker.shard_of(client_id))?;
+    let shard = broker
+        .cluster
+        .shards
+        .shard(broker.cluster.shard_of(client_id))?;
     shard.with_machine(|machine| {
         Some((
             machine.session_view(client_id)?.stored?,
@@ -146,6 +152,7 @@ async fn add_backlog(
     let setting =
         Utf8::try_from(format!("import/{}", import.client_id).as_str()).unwrap_or_default();
     let stored = broker
+        .cluster
         .settings()
         .get(&setting)
         .map(|it| serde_json::from_slice(&it.value));
@@ -172,7 +179,7 @@ async fn add_backlog(
             Some(end.to_string().into()),
         )]))
     };
-    broker.change_settings(done).await?;
+    broker.cluster.change_settings(done).await?;
     Ok(true)
 }
 
@@ -214,9 +221,11 @@ fn validate(
     broker: &Broker,
 ) -> Result<ImportSession, Problem> {
     let mqtt = &broker.config.mqtt;
-    let limits = broker
-        .limits()
-        .of_session(QueueStorage::Disk, mqtt.receive_maximum, false);
+    let limits =
+        broker
+            .cluster
+            .limits()
+            .of_session(QueueStorage::Disk, mqtt.receive_maximum, false);
     let filters = body
         .subscriptions
         .iter()
@@ -233,7 +242,9 @@ fn validate(
         mqtt.subscriptions_max.into(),
     )?;
     let (bytes, max) = (client_id.as_str().len(), mqtt.max_client_id_length);
-    if bytes > max.into() && !reserved::is_reserved(client_id.as_str()) && !broker.knows(&client_id)
+    if bytes > max.into()
+        && !reserved::is_reserved(client_id.as_str())
+        && !broker.cluster.knows(&client_id)
     {
         return Err(Problem::bad_request(format!(
             "the client ID exceeds mqtt.max_client_id_length ({max} bytes): raise it to at least {bytes}"

@@ -188,7 +188,7 @@ pub(super) async fn name_missing_quorum(
     let lacks_quorum = state
         .cluster
         .get()
-        .is_some_and(|it| !it.broker.liveness.lease.is_held());
+        .is_some_and(|it| !it.broker.cluster.liveness.lease.is_held());
     let Some(body) = response
         .extensions_mut()
         .remove::<ProblemDetails>()

@@ -10,7 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, PayloadFormat, Qos, Utf8};
-use raft_store::{Command, Epoch, Response as ShardResponse, encode_message, model::command};
+use raft_store::model::command;
+use raft_store::{Command, Epoch, Response as ShardResponse, encode_message};
 use tokio::time::{Instant, timeout};
 
 use super::AdminState;
@@ -18,13 +19,12 @@ use super::problem::Problem;
 use super::request::{BODY_BYTES_MAX, NoParams, Params, read_json};
 use super::response::{Reply, ok};
 use super::subscriptions::topic_name;
-use crate::access::reserved;
-use crate::access::sys_topics;
+use crate::access::{reserved, sys_topics};
 use crate::api::message_limits::{LimitError, MessageLimits, check_user_properties};
 use crate::api::messages::{NewMessage, Published};
 use crate::api::problem::ProblemCode;
 use crate::base::clock;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::forwarding::forwarded;
 use crate::cluster::overload::is_stored;
 use crate::cluster::proposal::propose;
@@ -69,9 +69,9 @@ pub(super) async fn publish(
         .saturating_add(BODY_BYTES_MAX);
     let body: NewMessage = read_json(request, body_bytes_max).await?;
     let message = message(body, broker)?;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let outcome = forward(broker, &local, message).await?;
-    if outcome.refused && broker.reports_full_queues() {
+    if outcome.refused && broker.cluster.reports_full_queues() {
         let detail = "a subscriber's queue is full and is configured to reject new messages; other \
                       subscribers may have received the message";
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
@@ -93,7 +93,7 @@ pub(crate) enum OwnMessage {
 
 /// Publishes a message of the broker itself.
 pub(crate) async fn publish_own(broker: &Broker, message: Message) -> OwnMessage {
-    let Some(local) = broker.serving() else {
+    let Some(local) = broker.cluster.serving() else {
         return OwnMessage::Failed;
     };
     match forward(broker, &local, message).await {
@@ -212,7 +212,7 @@ async fn forward(
     let name = format!("{PUBLISHER}/{:016x}", rand::random::<u64>());
     let publisher = ClientId::new(&name)
         .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
-    broker.stamp(&mut message, &publisher, || None);
+    broker.cluster.stamp(&mut message, &publisher, || None);
     let message = &message;
     let route = || local.routes.route(&publisher, message);
     // Routing advances the rotation of a shared subscription, so the result is reused.
@@ -221,7 +221,7 @@ async fn forward(
         let detail = format!("the message was not published: {}", resource.advice());
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     }
-    let is_logged = message.retain && broker.logs_messages();
+    let is_logged = message.retain && broker.cluster.logs_messages();
     let retained_version = if message.retain && !is_logged {
         Some(store(broker, local, &publisher, message).await?)
     } else {
@@ -276,10 +276,15 @@ async fn store(
     let command = Command::SetRetained(command::SetRetained {
         client_id: publisher.clone(),
         epoch: None,
-        message: broker.to_retain(message),
-        limits: broker.retained_limits(),
+        message: broker.cluster.to_retain(message),
+        limits: broker.cluster.retained_limits(),
     });
-    let response = propose(local, broker.shard_of_topic(&message.topic), &command).await?;
+    let response = propose(
+        local,
+        broker.cluster.shard_of_topic(&message.topic),
+        &command,
+    )
+    .await?;
     if let ShardResponse::RetainedSet { version } = response {
         return Ok(version);
     }
@@ -317,14 +322,19 @@ impl Sending<'_> {
             epoch: NEVER_FENCED,
             message: message.clone(),
             retained_version: None,
-            logging: Some(broker.logging(&message.topic)),
+            logging: Some(broker.cluster.logging(&message.topic)),
         });
-        let response = propose(self.local, broker.shard_of_topic(&message.topic), &command).await?;
+        let response = propose(
+            self.local,
+            broker.cluster.shard_of_topic(&message.topic),
+            &command,
+        )
+        .await?;
         if !matches!(response, ShardResponse::Published { .. }) {
             return Err(not_stored(&response));
         }
         forwarded(
-            &broker.shards,
+            &broker.cluster.shards,
             &self.local.routes,
             BTreeSet::new(),
             &[publisher],
@@ -333,10 +343,11 @@ impl Sending<'_> {
         self.outcome = Outcome {
             matched: !routes.shards.is_empty() || !routes.nodes.is_empty(),
             refused: message.qos == Qos::AtLeastOnce
-                && broker
-                    .dispatch
-                    .rejected_values
-                    .has_any_since(since, publisher, &message.topic),
+                && broker.cluster.dispatch.rejected_values.has_any_since(
+                    since,
+                    publisher,
+                    &message.topic,
+                ),
         };
         self.share(message, routes.shared);
         Ok(())
@@ -360,7 +371,7 @@ impl Sending<'_> {
             self.local.propose(shard, &command, waiter);
         }
         for node in routes.nodes {
-            if node == self.broker.node {
+            if node == self.broker.cluster.node {
                 self.deliver_locally(message, retained_version);
             } else {
                 self.send_to(node, message, retained_version);

@@ -26,7 +26,7 @@ use crate::base::proto::query::{
     NodeReply, NodeRequest, PreviewRulesReply, PreviewRulesRequest, Subscription, TrailReply,
     TrailRequest, TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
 };
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::recent_disconnects;
@@ -69,14 +69,16 @@ impl QueryService {
         if cluster == self.broker.config.cluster.name {
             Ok(())
         } else {
-            Err(crate::cluster::peers::another_cluster("a node", cluster))
+            Err(crate::cluster::peer_requests::another_cluster(
+                "a node", cluster,
+            ))
         }
     }
 }
 
 /// Returns the trace steps that this node has recorded.
 fn steps(broker: &Broker, request: &TrailRequest) -> Vec<TrailStep> {
-    let trail = TraceFilter::find(&broker.settings(), &request.id);
+    let trail = TraceFilter::find(&broker.cluster.settings(), &request.id);
     trail.map_or_else(Vec::new, |trail| trace::steps(&trail, &request.messages))
 }
 
@@ -181,7 +183,7 @@ impl Query for QueryService {
         self.admit(&request.cluster)?;
         let rules = rules::parse(&request.rules);
         let rules = rules.ok_or_else(|| Status::invalid_argument("cannot parse the ACL rules"))?;
-        if self.broker.serving().is_none() {
+        if self.broker.cluster.serving().is_none() {
             return Err(Status::unavailable("not serving"));
         }
         let preview = rules_preview::scan(&self.broker, rules, Scope::Connected).await;
@@ -219,7 +221,7 @@ impl Query for QueryService {
 
 /// Returns the current incarnation if it is the requested one.
 fn local(broker: &Broker, incarnation: Incarnation) -> Option<Arc<LocalIncarnation>> {
-    let local = broker.dispatch.incarnation();
+    let local = broker.cluster.dispatch.incarnation();
     local.filter(|local| local.id.incarnation == incarnation)
 }
 
@@ -297,7 +299,7 @@ fn kick(broker: &Broker, incarnation: Incarnation, connection: ConnectionId) -> 
 
 /// Transfers the leadership of a shard that this node leads.
 async fn transfer(broker: &Broker, shard: ShardId, to: NodeId) -> Result<(), TransferFailure> {
-    let replica = broker.shards.shard(shard);
+    let replica = broker.cluster.shards.shard(shard);
     let replica = replica.ok_or(TransferFailure::UnknownShard(shard))?;
     Ok(replica.transfer_to(to).await?)
 }

@@ -55,7 +55,7 @@ pub(super) async fn list(
         .await;
     let mut refusals: Vec<Refusal> = reports.into_iter().flat_map(|it| it.refusals).collect();
     keep_largest(&mut refusals, limit, |it| it.at.clone());
-    let policy = cluster.broker.access();
+    let policy = cluster.broker.cluster.access();
     for refusal in &mut refusals {
         if refusal.reason == RejectCause::Banned.row().label {
             name_ban(&policy, refusal);

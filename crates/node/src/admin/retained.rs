@@ -10,22 +10,22 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, TopicFilter, TopicName};
 use futures::future::try_join_all;
-use raft_store::{Command, Response as ShardResponse, ShardId, model::command};
+use raft_store::model::command;
+use raft_store::{Command, Response as ShardResponse, ShardId};
 use serde::{Deserialize, Serialize};
 use session::{StoredMessage, remaining_expiry_s};
 
-use super::AdminState;
-use super::cursor;
 use super::page_size::PageSize;
 use super::problem::Problem;
 use super::publish::PUBLISHER;
 use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::subscriptions::topic_name;
+use super::{AdminState, cursor};
 use crate::admin::query::Cluster;
 use crate::api::messages::{Cleared, Retained, RetainedMessage, RetainedPage};
 use crate::base::printable::shortened;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::propose;
 
 /// The maximum number of shard reads per request. A read may find no matching message.
@@ -108,7 +108,7 @@ impl<'a> Scan<'a> {
             filter,
             items_max,
             reads: 0,
-            shards: (0..broker.shards.count()).map(buffer).collect(),
+            shards: (0..broker.cluster.shards.count()).map(buffer).collect(),
         }
     }
 
@@ -149,7 +149,7 @@ impl<'a> Scan<'a> {
                     return false;
                 }
                 self.reads = self.reads.saturating_add(1);
-                let Some(shard) = self.broker.shards.shard(buffer.shard) else {
+                let Some(shard) = self.broker.cluster.shards.shard(buffer.shard) else {
                     buffer.at_end = true;
                     continue;
                 };
@@ -294,7 +294,7 @@ pub(super) async fn clear_matching(
 
 async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<(), Problem> {
     let broker = &cluster.broker;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let publisher = ClientId::new(PUBLISHER)
         .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
     let command = Command::SetRetained(command::SetRetained {
@@ -307,7 +307,7 @@ async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<()
             retain: true,
             properties: MessageProperties::default(),
         },
-        limits: broker.retained_limits(),
+        limits: broker.cluster.retained_limits(),
     });
     let response = propose(&local, shard, &command).await?;
     if matches!(response, ShardResponse::RetainedSet { .. }) {
@@ -334,8 +334,13 @@ fn find(cluster: &Cluster, name: &Name) -> Result<Found, Problem> {
     };
     let topic = TopicName::try_from(name.0.as_str()).map_err(invalid)?;
     let filter = TopicFilter::try_from(name.0.as_str()).map_err(invalid)?;
-    let shard = cluster.broker.shard_of_topic(&topic);
-    let replica = cluster.broker.shards.shard(shard).ok_or_else(absent)?;
+    let shard = cluster.broker.cluster.shard_of_topic(&topic);
+    let replica = cluster
+        .broker
+        .cluster
+        .shards
+        .shard(shard)
+        .ok_or_else(absent)?;
     let page = replica.retained(&filter, None, 1, u64::MAX);
     let page = page.ok_or_else(|| Problem::unavailable("this node's storage has failed"))?;
     let stored = page.messages.into_iter().next().ok_or_else(absent)?;
@@ -355,7 +360,11 @@ fn topic_filter(text: &str) -> Result<TopicFilter, Problem> {
 }
 
 fn describe(broker: &Broker, shard: ShardId, stored: &StoredMessage) -> Retained {
-    let now = broker.shards.shard(shard).map(|shard| shard.leader_time());
+    let now = broker
+        .cluster
+        .shards
+        .shard(shard)
+        .map(|shard| shard.leader_time());
     let message = &stored.message;
     Retained {
         topic: message.topic.as_str().to_owned(),

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::query::Nodes;
 use crate::api::cluster::DifferingSetting;
 use crate::api::nodes::Node;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::health::{PROGRESS, RESPONSIVE};
 use crate::config::QueueStorage;
 
@@ -18,7 +18,7 @@ const SLOW_LINK_MS: u64 = 100;
 
 /// Returns this node's values of the settings that should be the same on all nodes.
 pub(super) fn shared_settings(broker: &Broker) -> BTreeMap<String, String> {
-    let (config, limits) = (&broker.config, broker.limits());
+    let (config, limits) = (&broker.config, broker.cluster.limits());
     let (cluster, mqtt) = (&config.cluster, &config.mqtt);
     let queue = limits.of_session(QueueStorage::Disk, u16::MAX, false);
     let (lower, upper) = cluster.election_timeout;

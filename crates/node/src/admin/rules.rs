@@ -26,7 +26,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Rules> {
-    let access = state.cluster()?.broker.current_access().await?;
+    let access = state.cluster()?.broker.cluster.current_access().await?;
     let (stored, version) = rules::rule_texts(&access.users.settings);
     let stored = stored.ok_or_else(|| {
         Problem::conflict("cannot parse ACL rules written by a newer release: upgrade this node")
@@ -48,13 +48,13 @@ pub(super) async fn replace(
 ) -> Reply<RulesReplaced> {
     let broker = &state.cluster()?.broker;
     let new = Validated::read(request).await?;
-    let warnings = new.warnings(broker.access()).await?;
+    let warnings = new.warnings(broker.cluster.access()).await?;
     let value = (!new.rules.is_empty()).then_some(&new.value);
     let replace = |settings: &Settings| {
         new.check_version(settings)?;
         Ok(Wanted::from([(rules::setting(), value.cloned())]))
     };
-    broker.change_settings(replace).await?;
+    broker.cluster.change_settings(replace).await?;
     tracing::info!(count = new.rules.len(), "ACL rules updated");
     ok(RulesReplaced {
         rules: new.rules.len(),
@@ -70,7 +70,7 @@ pub(super) async fn preview(
 ) -> Reply<RulesPreview> {
     let cluster = state.cluster()?;
     let new = Validated::read(request).await?;
-    let access = cluster.broker.current_access().await?;
+    let access = cluster.broker.cluster.current_access().await?;
     new.check_version(&access.users.settings)?;
     let peers = cluster.preview_rules(&new.value).await;
     let responded = peers.iter().filter(|(_, part)| part.is_some());

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use crate::access::acl::{Acl, Grant, Rights, RightsChange, Subject};
 use crate::access::{AccessPolicy, reserved};
 use crate::api::rules::RulesPreview;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::config::AclRule;
 use crate::delivery::connection_status::ConnectionDetails;
 
@@ -58,7 +58,7 @@ pub(super) async fn scan(
     };
     let broker = Arc::clone(broker);
     let task = tokio::task::spawn_blocking(move || {
-        let policy = broker.access();
+        let policy = broker.cluster.access();
         let scan = Scan {
             broker: &broker,
             after: policy.acl_with(rules),
@@ -105,7 +105,7 @@ impl Scan<'_> {
         self.preview.allows_everything =
             self.after.allows_everything() && !self.policy.acl.allows_everything();
         self.preview.grace_s = self.policy.grace.as_secs();
-        for shard in self.broker.shards.iter() {
+        for shard in self.broker.cluster.shards.iter() {
             self.topics.clear();
             self.scan_shard(shard, scope);
         }
@@ -123,7 +123,7 @@ impl Scan<'_> {
                 }
                 let node = view.holder.map(|holder| holder.node);
                 let is_included = match scope {
-                    Scope::Connected => node == Some(self.broker.node),
+                    Scope::Connected => node == Some(self.broker.cluster.node),
                     Scope::Except(nodes) => node.is_none_or(|node| !nodes.contains(&node)),
                 };
                 let exists = view.holder.is_some() || view.stored.is_some();
@@ -193,7 +193,9 @@ impl Scan<'_> {
         &self,
         view: &SessionView,
     ) -> Option<(ConnectionDetails, Vec<(TopicFilter, codec::Qos)>)> {
-        let (holder, local) = view.holder.zip(self.broker.dispatch.incarnation())?;
+        let (holder, local) = view
+            .holder
+            .zip(self.broker.cluster.dispatch.incarnation())?;
         if holder != local.holder(holder.connection) {
             return None;
         }

@@ -9,14 +9,13 @@ use raft_store::{Command, Response, SessionView, ShardId};
 use serde::{Deserialize, Serialize};
 use session::{DeliveryPhase, DeliveryRecord};
 
-use super::AdminState;
 use super::clients::{close, find, losses_of};
 use super::page_size::PageSize;
 use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::retained::qos_number;
-use super::{cursor, tail};
+use super::{AdminState, cursor, tail};
 use crate::admin::query::Cluster;
 use crate::api::problem::ProblemCode;
 use crate::api::sessions::{
@@ -24,7 +23,7 @@ use crate::api::sessions::{
     SessionEnded,
 };
 use crate::api::users::{Caller, Role};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::{NoResponse, propose};
 use crate::cluster::session_purge::{self, PurgeError};
 use crate::metrics::causes::LossCause;
@@ -164,7 +163,7 @@ fn read_deliveries(
     listing: Listing,
 ) -> (Vec<Delivery>, Option<u64>) {
     let (mut items, mut size) = (Vec::new(), PageSize::new(limit));
-    let Some(shard) = broker.shards.shard(shard) else {
+    let Some(shard) = broker.cluster.shards.shard(shard) else {
         return (items, None);
     };
     loop {
@@ -245,7 +244,7 @@ pub(super) async fn purge_queue(
 ) -> Reply<QueuePurged> {
     let cluster = state.cluster()?;
     let broker = &cluster.broker;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let (
         shard,
         SessionView {
@@ -259,7 +258,11 @@ pub(super) async fn purge_queue(
     }
     // After the barrier, this node's replica has every message that was acknowledged.
     propose(&local, shard, &Command::Barrier).await?;
-    let replica = broker.shards.shard(shard).ok_or_else(Problem::no_quorum)?;
+    let replica = broker
+        .cluster
+        .shards
+        .shard(shard)
+        .ok_or_else(Problem::no_quorum)?;
     let before = replica
         .with_machine(|it| it.next_position(&client_id))
         .unwrap_or(0);
@@ -300,7 +303,7 @@ pub(super) async fn purge(
         close(cluster, &view, holder).await?;
     }
     let broker = &cluster.broker;
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     session_purge::purge(broker, &local, &view).await?;
     ok(SessionEnded { ended: true })
 }

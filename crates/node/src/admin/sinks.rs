@@ -16,7 +16,7 @@ use super::{AdminState, OwnMessage, publish_own};
 use crate::api::alerts::AlertName;
 use crate::api::bridges::BridgeState;
 use crate::api::sinks::{Sink, Sinks, Skipped};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::propose;
 use crate::cluster::sinks::queue::Queue;
 use crate::cluster::sinks::{dead_letter, report_unconfigured};
@@ -53,7 +53,7 @@ pub(super) async fn skip(
     let (Some(sink), Some(queue)) = (sink, Queue::of(broker, &name)) else {
         return Err(Problem::not_found("this node has no sink with that name"));
     };
-    let local = broker.serving().ok_or_else(Problem::no_quorum)?;
+    let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     propose(&local, queue.shard.id(), &Command::Barrier).await?;
     let (position, message) = first_message(&queue)?;
     let is_failing = |it: &Sink| it.name == name && it.failing_position == Some(position);

@@ -152,7 +152,7 @@ pub(super) async fn of_session(
     let cluster = state.cluster()?;
     let first: String = cursor::decode(params.cursor.as_deref())?.unwrap_or_default();
     let (shard, view) = find(cluster, &name)?;
-    let shard = cluster.broker.shards.shard(shard);
+    let shard = cluster.broker.cluster.shards.shard(shard);
     let stored = shard
         .and_then(|shard| shard.with_machine(|machine| machine.subscriptions_of(&view.client_id)));
     let transient = view.holder.filter(|_| stored.is_none());

@@ -12,16 +12,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, TopicName};
-use raft_store::{Command, Epoch, NodeId, Response, ShardId, encode_message, model::command};
+use raft_store::model::command;
+use raft_store::{Command, Epoch, NodeId, Response, ShardId, encode_message};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::load::Loads;
 use self::schedule::Schedule;
 use crate::access::reserved;
-use crate::base::clock;
 use crate::base::proto::StatisticsReply;
-use crate::base::version;
-use crate::cluster::broker::Broker;
+use crate::base::{clock, version};
+use crate::broker::Broker;
 use crate::cluster::statistics::{self, Stored};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::registry::{LiveMessage, Source};
@@ -49,14 +49,14 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     let mut schedule = Schedule::default();
     loop {
         tick.tick().await;
-        if !broker.leads(ShardId::ZERO) {
+        if !broker.cluster.leads(ShardId::ZERO) {
             // Another leader may have published since.
             published.clear();
             loads = Loads::default();
             continue;
         }
         let nodes = query_all(&broker).await;
-        let Some(local) = broker.serving() else {
+        let Some(local) = broker.cluster.serving() else {
             continue;
         };
         let total = sum(&nodes);
@@ -97,20 +97,26 @@ fn message(topic: &str, text: &str) -> Option<Message> {
 
 /// Collects the statistics of all nodes that respond.
 async fn query_all(broker: &Broker) -> BTreeMap<NodeId, StatisticsReply> {
-    let mut nodes = BTreeMap::from([(broker.node, statistics::of_this_node(broker))]);
-    let queries =
-        broker
-            .visibility
-            .clients(broker)
-            .into_iter()
-            .map(|(peer, mut client)| async move {
-                let request = crate::base::proto::StatisticsRequest {
-                    cluster: broker.config.cluster.name.clone(),
-                };
-                let reply =
-                    timeout(broker.liveness.lease.duration(), client.statistics(request)).await;
-                Some((peer, reply.ok()?.ok()?.into_inner()))
-            });
+    let mut nodes = BTreeMap::from([(
+        broker.cluster.node,
+        statistics::of_this_node(&broker.cluster),
+    )]);
+    let queries = broker
+        .cluster
+        .visibility
+        .clients(&broker.cluster)
+        .into_iter()
+        .map(|(peer, mut client)| async move {
+            let request = crate::base::proto::StatisticsRequest {
+                cluster: broker.config.cluster.name.clone(),
+            };
+            let reply = timeout(
+                broker.cluster.liveness.lease.duration(),
+                client.statistics(request),
+            )
+            .await;
+            Some((peer, reply.ok()?.ok()?.into_inner()))
+        });
     nodes.extend(
         futures::future::join_all(queries)
             .await
@@ -152,7 +158,7 @@ fn describe(broker: &Broker, nodes: &BTreeMap<NodeId, StatisticsReply>, texts: &
         subscriptions,
         retained,
         leaderless,
-    } = statistics::stored(broker);
+    } = statistics::stored(&broker.cluster);
     let sum = sum(nodes);
     let mut add = |topic: String, text: String| {
         texts.insert(format!("{PREFIX}{topic}"), text);
@@ -187,7 +193,7 @@ fn describe(broker: &Broker, nodes: &BTreeMap<NodeId, StatisticsReply>, texts: &
         "cluster/leaderless_shards".to_owned(),
         leaderless.to_string(),
     );
-    for member in broker.members().members.keys() {
+    for member in broker.cluster.members().members.keys() {
         let up = u8::from(nodes.contains_key(member));
         add(format!("node/{member}/up"), up.to_string());
     }
@@ -232,7 +238,7 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
         let Some(message) = message(&name, &text) else {
             continue;
         };
-        let shard = broker.shard_of_topic(&message.topic);
+        let shard = broker.cluster.shard_of_topic(&message.topic);
         by_shard
             .entry(shard)
             .or_default()
@@ -244,7 +250,7 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
             .iter()
             .map(|(_, _, message)| store_command(broker, &client_id, message.clone()))
             .collect();
-        let responses = match broker.propose_idempotent(shard, &commands).await {
+        let responses = match broker.cluster.propose_idempotent(shard, &commands).await {
             Ok(responses) => responses,
             Err(error) => {
                 tracing::debug!(%shard, %error, "failed to store $SYS statistics; will retry");
@@ -253,7 +259,7 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
         };
         for ((name, text, mut message), response) in messages.into_iter().zip(responses.iter()) {
             if let Response::RetainedSet { version } = response {
-                broker.stamp(&mut message, &client_id, || None);
+                broker.cluster.stamp(&mut message, &client_id, || None);
                 forward(broker, local, &client_id, &message, *version);
                 stored.push((name, text));
             } else if matches!(response, Response::Published { .. }) {
@@ -267,18 +273,18 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
 /// Returns the command that stores a message and, from cluster version 9 on, also delivers it.
 fn store_command(broker: &Broker, client_id: &ClientId, mut message: Message) -> Command {
     let client_id = client_id.clone();
-    if !broker.logs_messages() {
+    if !broker.cluster.logs_messages() {
         return Command::SetRetained(command::SetRetained {
             client_id,
             epoch: None,
             message,
-            limits: broker.retained_limits(),
+            limits: broker.cluster.retained_limits(),
         });
     }
-    broker.stamp(&mut message, &client_id, || None);
+    broker.cluster.stamp(&mut message, &client_id, || None);
     let logging = command::Logging {
         expiry_max_s: None,
-        ..broker.logging(&message.topic)
+        ..broker.cluster.logging(&message.topic)
     };
     Command::Publish(command::Publish {
         client_id,
@@ -299,7 +305,7 @@ fn forward(
 ) {
     let routes = local.routes.route(publisher, message);
     for node in routes.nodes {
-        if node == broker.node {
+        if node == broker.cluster.node {
             let live_message = LiveMessage {
                 message,
                 expires_at: None,

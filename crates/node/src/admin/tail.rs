@@ -17,7 +17,7 @@ use super::request::{Json, NoParams, Params};
 use super::{AdminState, events};
 use crate::api::activity::{NewTail, TailedMessage};
 use crate::base::timestamp::rfc_3339_millis;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// The size of the part of a payload that is shown.
 const PREVIEW_BYTES_MAX: usize = 1_024;
@@ -42,7 +42,7 @@ pub(super) async fn tail(
             "invalid filter: remove the $share/NAME/ prefix, or the tail would take the group's messages",
         ));
     }
-    broker.serving().ok_or_else(Problem::no_quorum)?;
+    broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let permit = events::admit_stream(&state)?;
     let subscribe = state
         .subscriber

@@ -16,7 +16,7 @@ use super::query::activity::{Question, Sort, keep_largest};
 use super::request::{Params, limit};
 use super::response::{Reply, ok};
 use crate::api::activity::{Consumer, Rate, Top, TopicRate};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 const LIMIT_DEFAULT: u32 = 10;
 /// Finding an age reads a queue from disk, so only this many of the longest queues are compared by age.
@@ -98,7 +98,10 @@ fn add_live(broker: &Broker, consumers: &mut Vec<Consumer>, mut live: Consumer) 
 }
 
 fn shard_of<'a>(broker: &'a Broker, client_id: &ClientId) -> Option<&'a Shard> {
-    broker.shards.shard(broker.shard_of(client_id))
+    broker
+        .cluster
+        .shards
+        .shard(broker.cluster.shard_of(client_id))
 }
 
 /// Returns the persistent sessions with the largest backlogs. Blocks.

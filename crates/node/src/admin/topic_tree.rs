@@ -15,7 +15,7 @@ use super::request::{Params, limit};
 use super::response::{Reply, ok};
 use super::{AdminState, cursor};
 use crate::api::activity::{TopicBranch, TopicPage};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// Counting retained messages stops after this time.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
@@ -101,7 +101,7 @@ fn visit_retained(
     let started = Instant::now();
     for (filter, shard) in filters
         .iter()
-        .flat_map(|it| broker.shards.iter().map(move |shard| (it, shard)))
+        .flat_map(|it| broker.cluster.shards.iter().map(move |shard| (it, shard)))
     {
         let mut after = None;
         loop {

@@ -65,7 +65,7 @@ pub(super) async fn start(
         wanted.insert(TraceFilter::setting(&id), Some(value.clone()));
         Ok(wanted)
     };
-    broker.change_settings(start).await?;
+    broker.cluster.change_settings(start).await?;
     ok(TraceStarted {
         id,
         until: rfc_3339(until),
@@ -79,9 +79,9 @@ pub(super) async fn stop(
     _: Params<NoParams>,
 ) -> Reply<TraceStopped> {
     let broker = &state.cluster()?.broker;
-    find(&broker.settings(), &name)?;
+    find(&broker.cluster.settings(), &name)?;
     let stop = |_: &Settings| Ok(Wanted::from([(TraceFilter::setting(&name.0), None)]));
-    broker.change_settings(stop).await?;
+    broker.cluster.change_settings(stop).await?;
     ok(TraceStopped { stopped: name.0 })
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn show(
     _: Params<NoParams>,
 ) -> Reply<trace::Trace> {
     let cluster = state.cluster()?;
-    let trail = find(&cluster.broker.settings(), &name)?;
+    let trail = find(&cluster.broker.cluster.settings(), &name)?;
     let mut found = cluster.steps(&name.0, Vec::new()).await;
     if trail.client.is_some() {
         // Also collect the steps of these messages that involve other clients.

@@ -8,7 +8,7 @@ use raft_store::NodeId;
 use super::query::Cluster;
 use crate::api::users::UserWarning;
 use crate::base::proto::query::LoginSourcesReply;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// A reason why a user may log in other than as the cluster's settings specify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ pub(super) enum Change {
 
 /// Reports how `users` can log in on this node, apart from the cluster's settings.
 pub(super) fn login_sources(broker: &Broker, users: &[String]) -> LoginSourcesReply {
-    let policy = broker.access();
+    let policy = broker.cluster.access();
     let first = |has: &dyn Fn(&str) -> bool| users.iter().find(|user| has(user)).cloned();
     LoginSourcesReply {
         in_password_file: first(&|user| policy.users.is_in_file(user)),

@@ -8,20 +8,19 @@ use codec::Utf8;
 use raft_store::Settings;
 use serde::{Deserialize, Serialize};
 
-use super::AdminState;
-use super::cursor;
 use super::page_size::PageSize;
 use super::problem::Problem;
 use super::request::{Json, Name, NoParams, Params, limit, read_json};
 use super::response::{Reply, ok};
 use super::user_warnings::{self, Change};
+use super::{AdminState, cursor};
 use crate::access::passwords::PasswordHash;
 use crate::access::secrets::GeneratedSecret;
 use crate::access::users::{ClusterUser, NAME_BYTES_MAX};
 use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
 };
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 
@@ -64,7 +63,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<UserPage> {
-    let access = state.cluster()?.broker.current_access().await?;
+    let access = state.cluster()?.broker.cluster.current_access().await?;
     let limit = limit(params.limit)?;
     let start: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let first = start.map(|start| start.first).unwrap_or_default();
@@ -142,7 +141,7 @@ pub(super) async fn add(
         });
         users.collect()
     };
-    broker.change_settings(add).await?;
+    broker.cluster.change_settings(add).await?;
     let names: Vec<&String> = added.keys().take(LOGGED_MAX).collect();
     tracing::info!(?names, count = added.len(), "users added");
     ok(UsersAdded {
@@ -186,7 +185,7 @@ pub(super) async fn change(
         }
         Ok(Wanted::from([(setting.clone(), Some(user.encode()))]))
     };
-    broker.change_settings(change).await?;
+    broker.cluster.change_settings(change).await?;
     let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Set).await;
     ok(UserChanged {
         name: name.0,
@@ -211,7 +210,7 @@ pub(super) async fn remove(
             Err(unknown_user(broker, &name))
         }
     };
-    broker.change_settings(remove).await?;
+    broker.cluster.change_settings(remove).await?;
     let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Removed).await;
     ok(UserRemoved {
         removed: name.0,
@@ -221,7 +220,7 @@ pub(super) async fn remove(
 
 fn unknown_user(broker: &Broker, name: &Name) -> ChangeError {
     let name = name.0.clone();
-    if broker.access().users.is_in_file(&name) {
+    if broker.cluster.access().users.is_in_file(&name) {
         ChangeError::UserOnlyInFile { name }
     } else {
         ChangeError::UnknownUser { name }

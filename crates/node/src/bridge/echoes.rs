@@ -8,7 +8,7 @@ use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
 use super::forwarder::{Forwarder, Output};
 use super::lifetime::Lifetime;
 use super::marks::Marks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// How long an echo waits, so that the messages that preceded it are stored.
 const ECHO_DELAY: Duration = Duration::from_secs(1);
@@ -196,7 +196,10 @@ impl Echoes {
 
     /// Returns `None` if the retained message cannot be read.
     fn has_crossed(&self, broker: &Broker, topic: &TopicName, echo: &Publish) -> Option<bool> {
-        let shard = broker.shards.shard(broker.shard_of_topic(topic))?;
+        let shard = broker
+            .cluster
+            .shards
+            .shard(broker.cluster.shard_of_topic(topic))?;
         let filter = TopicFilter::try_from(topic.as_str()).ok()?;
         Some(
             match shard.retained(&filter, None, 1, u64::MAX)?.messages.first() {

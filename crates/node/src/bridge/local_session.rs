@@ -22,7 +22,7 @@ use crate::access::reserved;
 use crate::admin::query::Cluster;
 use crate::api::bridges::Bridge;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::{bridges, session_purge};
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
@@ -81,9 +81,10 @@ fn removed_sessions(broker: &Broker) -> Vec<(String, ClientId)> {
     };
     let mut removed = Vec::new();
     for shard in broker
+        .cluster
         .shards
         .iter()
-        .filter(|it| it.is_leader() && broker.serving().is_some())
+        .filter(|it| it.is_leader() && broker.cluster.serving().is_some())
     {
         let mut after = first.clone();
         for _ in 0..SESSIONS_MAX {
@@ -151,12 +152,15 @@ pub(super) fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Str
 /// Returns whether either direction of a bridge has reached the remote broker before.
 pub(super) fn has_connected(broker: &Broker, bridge: &BridgeConfig) -> bool {
     let client_id = |direction: Direction| bridges::client_id(&bridge.name, direction);
-    client_id(Direction::In).is_some_and(|id| broker.knows(&id))
+    client_id(Direction::In).is_some_and(|id| broker.cluster.knows(&id))
         || client_id(Direction::Out).is_some_and(|id| !is_new(&filters(broker, &id)))
 }
 
 fn filters(broker: &Broker, client_id: &ClientId) -> Vec<TopicFilter> {
-    let shard = broker.shards.shard(broker.shard_of(client_id));
+    let shard = broker
+        .cluster
+        .shards
+        .shard(broker.cluster.shard_of(client_id));
     let found = shard.and_then(|shard| shard.with_machine(|it| it.subscriptions_of(client_id)));
     found
         .into_iter()
@@ -173,8 +177,9 @@ impl BridgeTask {
     fn session(&self) -> Option<SessionView> {
         let shard = self
             .broker
+            .cluster
             .shards
-            .shard(self.broker.shard_of(&self.client_id))?;
+            .shard(self.broker.cluster.shard_of(&self.client_id))?;
         shard.with_machine(|machine| machine.session_view(&self.client_id))
     }
 
@@ -358,7 +363,7 @@ impl BridgeTask {
     /// allow. It would lock the bridge out, or add its subscriptions to those of the bridge.
     async fn reclaim_session(&self) {
         let broker = &self.broker;
-        let (Some(view), Some(local)) = (self.session(), broker.serving()) else {
+        let (Some(view), Some(local)) = (self.session(), broker.cluster.serving()) else {
             return;
         };
         let user = view.owner.as_ref().map(Utf8::as_str);

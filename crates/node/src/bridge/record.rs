@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::error::BridgeError;
 use super::local_session::has_connected;
 use super::marks::Marks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::settings::Wanted;
 use crate::config::{BridgeConfig, Direction, RemoteClientId};
 
@@ -28,7 +28,7 @@ pub(super) struct Record {
 
 impl Record {
     pub(super) fn read(broker: &Broker, bridge: &BridgeConfig) -> Self {
-        Self::find(&broker.settings(), bridge)
+        Self::find(&broker.cluster.settings(), bridge)
     }
 
     /// Returns the record, after creating it if necessary.
@@ -118,7 +118,7 @@ impl Record {
             let value = serde_json::to_vec(&record).ok().map(Bytes::from);
             Ok(Wanted::from([(setting(bridge), value)]))
         };
-        Ok(broker.change_settings(wanted).await?)
+        Ok(broker.cluster.change_settings(wanted).await?)
     }
 }
 

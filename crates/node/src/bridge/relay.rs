@@ -14,7 +14,7 @@ use super::forwarder::{Forwarder, Output, unexpected};
 use super::legs::{Inbound, Leg, Outbound};
 use super::remote::Remote;
 use crate::api::bridges::BridgeState;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const PING_INTERVAL: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use session::remaining_expiry_s;
 use super::forwarder::Forwarder;
 use super::marks::Marks;
 use super::{BridgeTask, mapping};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::config::Direction;
 
 /// The delay before retained messages are sent again, in which those of the remote broker arrive.
@@ -58,7 +58,7 @@ pub(super) struct Resend {
 impl Resend {
     pub(super) fn new(task: &BridgeTask, marks: Marks, failures: u32) -> Self {
         let mut unread = VecDeque::new();
-        for shard in task.broker.shards.iter() {
+        for shard in task.broker.cluster.shards.iter() {
             let version_max = shard.with_machine(Machine::newest_retained_version);
             for topic in task.bridge.topics_going(Direction::Out) {
                 let mapping = mapping(topic, Direction::Out);
@@ -118,7 +118,7 @@ impl Resend {
                 shard.with_machine(Machine::newest_retained_version),
             )
         };
-        let versions = || broker.shards.iter().map(newest).collect();
+        let versions = || broker.cluster.shards.iter().map(newest).collect();
         self.pinged
             .push_back(self.is_complete(forwarder).then(versions));
     }
@@ -155,7 +155,7 @@ impl Resend {
         let Some(mut unread) = self.unread.pop_front() else {
             return Vec::new();
         };
-        let Some(shard) = broker.shards.shard(unread.shard) else {
+        let Some(shard) = broker.cluster.shards.shard(unread.shard) else {
             return Vec::new();
         };
         let after = unread.after.as_ref();

@@ -15,7 +15,7 @@ use super::client::{Link, Role};
 use super::local_session::open_local;
 use super::subscriber::packet_ids;
 use crate::access::reserved;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// Subscribes to a filter, and returns the messages that are published from now on.
 pub(crate) fn subscribe(

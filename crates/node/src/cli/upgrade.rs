@@ -8,7 +8,7 @@ use super::api::{ApiArguments, Document};
 use super::output::{OutputFormat, print_result};
 use super::{CliError, Failure, example};
 use crate::api::cluster::{ClusterVersion, FinalizeRequest, UpgradeStatus};
-use crate::cluster::listed;
+use crate::base::node_list::listed;
 
 /// Arguments of `holdfast upgrade`.
 #[derive(Debug, Args)]

@@ -26,7 +26,7 @@ use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UserWarning,
     UsersAdded,
 };
-use crate::cluster::listed;
+use crate::base::node_list::listed;
 
 const PATH: &str = "/api/v1/users";
 /// Maximum number of users per import request. Each request becomes one Raft log entry.

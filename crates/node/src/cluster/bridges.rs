@@ -10,7 +10,7 @@ use crate::access::reserved;
 use crate::api::UnknownFields;
 use crate::api::bridges::{Bridge, BridgeState};
 use crate::base::reason_code;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::config::{BridgeConfig, Direction};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::{self, losses};
@@ -132,7 +132,10 @@ pub(crate) fn client_id(name: &str, direction: Direction) -> Option<ClientId> {
 
 /// Returns the number of messages that a session has queued or in flight.
 pub(crate) fn backlog(broker: &Broker, client_id: &ClientId) -> Option<u64> {
-    let shard = broker.shards.shard(broker.shard_of(client_id))?;
+    let shard = broker
+        .cluster
+        .shards
+        .shard(broker.cluster.shard_of(client_id))?;
     let stored = shard
         .with_machine(|machine| machine.session_view(client_id))?
         .stored?;
@@ -166,7 +169,7 @@ fn describe(broker: &Broker, bridge: &BridgeConfig, direction: Direction) -> Opt
     Some(Bridge {
         name: bridge.name.clone(),
         direction: direction.name().to_owned(),
-        node: (status.state != BridgeState::Inactive).then_some(broker.node.0),
+        node: (status.state != BridgeState::Inactive).then_some(broker.cluster.node.0),
         state: status.state,
         state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
         url: status.url.unwrap_or_else(|| bridge.url.to_string()),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use raft_store::NodeId;
 
-use crate::cluster::listed;
+use crate::base::node_list::listed;
 use crate::config::Peer;
 
 /// Why a change to the cluster was rejected or not confirmed.

@@ -14,7 +14,7 @@ use self::usage::{DiskUsage, queue_share};
 use crate::base::file_system::FileSystem;
 use crate::base::thresholds::Threshold;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::health::Check;
 use crate::cluster::overload::Resource;
 use crate::config::Config;
@@ -62,7 +62,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
         let measuring = Arc::clone(&broker);
         let measured = tokio::task::spawn_blocking(move || {
             let usage = DiskUsage::measure(&measuring.config.node.data_dir);
-            usage.map(|usage| (usage, measuring.shards.stored_bytes()))
+            usage.map(|usage| (usage, measuring.cluster.shards.stored_bytes()))
         });
         let mut interval = POLL_INTERVAL;
         match measured.await {
@@ -126,7 +126,7 @@ impl Broker {
             count::storage_size(kind, bytes);
         }
         let was_low = self.disk.is_short();
-        let needed = self.shards.space_needed().map(|needed| {
+        let needed = self.cluster.shards.space_needed().map(|needed| {
             format!(
                 "catching up by snapshot needs {needed} bytes of free disk space; {free} are free"
             )
@@ -138,7 +138,7 @@ impl Broker {
         self.disk
             .is_exhausted
             .store(is_exhausted, Ordering::Relaxed);
-        self.shards.set_disk_space(DiskSpace {
+        self.cluster.shards.set_disk_space(DiskSpace {
             usable_bytes: usage.usable(config),
             tight_free_bytes: (is_short || usage.is_tight(config)).then_some(free),
         });
@@ -151,13 +151,13 @@ impl Broker {
                         "disk space is low; rejecting requests that grow the stored state"
                     );
                 }
-                self.health.fail(Check::Disk, &reason);
+                self.cluster.health.fail(Check::Disk, &reason);
             }
             None => {
                 if was_low {
                     tracing::info!("disk space is sufficient again");
                 }
-                self.health.pass(Check::Disk);
+                self.cluster.health.pass(Check::Disk);
             }
         }
     }

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::access::AccessPolicy;
-use crate::cluster::fences::ExpiredFences;
+use crate::cluster::expired_fences::ExpiredFences;
 use crate::cluster::forwarding::RejectedValues;
 use crate::config::Config;
 use crate::delivery::incarnation::LocalIncarnation;

@@ -25,7 +25,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::access::refused::Refused;
 use crate::base::clock;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::fault_tolerance::QuorumRisk;
 use crate::config::ShutdownConfig;
 use crate::metrics::causes::RejectCause;
@@ -216,8 +216,8 @@ impl Broker {
             return;
         }
         self.drain.connections.reopen();
-        self.shards.accept_leadership();
-        self.health.undrained();
+        self.cluster.shards.accept_leadership();
+        self.cluster.health.undrained();
         count::draining(false);
         tracing::info!("drain canceled; accepting clients again");
     }
@@ -269,7 +269,7 @@ impl Broker {
                 sleep(CONFIRMATION_POLL_INTERVAL).await;
             }
         };
-        if timeout(self.liveness.lease.duration(), confirmed)
+        if timeout(self.cluster.liveness.lease.duration(), confirmed)
             .await
             .is_err()
         {
@@ -279,16 +279,16 @@ impl Broker {
 
     fn is_drain_confirmed(&self, since: Duration) -> bool {
         let has_confirmed = |node: &NodeId| {
-            *node == self.node
-                || self.liveness.heard.reachable_for(*node).is_zero()
-                || self.reports.has_confirmed_drain(*node, since)
+            *node == self.cluster.node
+                || self.cluster.liveness.heard.reachable_for(*node).is_zero()
+                || self.cluster.reports.has_confirmed_drain(*node, since)
         };
-        self.members().members.keys().all(has_confirmed)
+        self.cluster.members().members.keys().all(has_confirmed)
     }
 
     async fn drain_steps(&self, limit: Duration, accepting: &CancellationToken) {
         let drain = &self.drain;
-        self.health.draining();
+        self.cluster.health.draining();
         count::draining(true);
         tracing::info!(?limit, "drain started; reporting not ready");
         sleep(drain.config.grace).await;
@@ -301,7 +301,7 @@ impl Broker {
         drain.set(Stage::Closed);
         accepting.cancel();
         let started = Instant::now();
-        self.shards.hand_over().await;
+        self.cluster.shards.hand_over().await;
         drain.scheduled.store(0, Ordering::Relaxed);
         drain.connections.close();
         let clients = drain.connections.len();
@@ -313,7 +313,7 @@ impl Broker {
             since: Instant::now(),
         });
         let left = limit.saturating_sub(started.elapsed());
-        let mut lease = self.liveness.lease.watch();
+        let mut lease = self.cluster.liveness.lease.watch();
         tokio::select! {
             biased;
             closed = timeout(left, drain.connections.wait()) => if closed.is_err() {
@@ -333,13 +333,17 @@ impl Broker {
         if timeout(CLOSE_TIMEOUT, self.flush_streams()).await.is_err() {
             tracing::warn!("timed out passing the last messages to other nodes");
         }
-        self.health.drained();
+        self.cluster.health.drained();
     }
 
     /// Waits until the shards and peers have what the closed connections have left for them, such as the
     /// last reports of group members.
     async fn flush_streams(&self) {
-        while let Some(local) = self.serving().filter(|_| !self.peers().is_empty()) {
+        while let Some(local) = self
+            .cluster
+            .serving()
+            .filter(|_| !self.cluster.peers().is_empty())
+        {
             let is_idle = |shard| local.proposer(shard).is_none_or(|it| it.is_idle());
             let is_sent = local.links.all().values().all(|link| link.is_empty());
             if is_sent && local.shards().all(is_idle) {
@@ -367,7 +371,7 @@ impl Broker {
     pub(crate) fn drain_reason_code(&self) -> ReasonCode {
         if self.leaves() {
             ReasonCode::ServerMoved
-        } else if self.members().members.len() > 1 {
+        } else if self.cluster.members().members.len() > 1 {
             ReasonCode::UseAnotherServer
         } else {
             ReasonCode::ServerShuttingDown

@@ -7,9 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_store::{Epoch, Shard, ShardId, Shards};
 
-use crate::base::clock;
-use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::base::{clock, ticks};
+use crate::cluster::Cluster;
 
 /// Interval at which the newest epochs are recorded.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -87,11 +86,11 @@ pub(crate) fn newest_epoch(shard: Option<&Shard>) -> Epoch {
 }
 
 /// Records the newest epochs periodically until the node stops.
-pub(crate) async fn record_epochs(broker: Arc<Broker>) {
+pub(crate) async fn record_epochs(cluster: Arc<Cluster>) {
     let mut tick = ticks::every(SAMPLE_INTERVAL);
     loop {
         tick.tick().await;
-        broker.epochs.record(&broker.shards);
+        cluster.epochs.record(&cluster.shards);
     }
 }
 

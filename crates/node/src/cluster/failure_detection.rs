@@ -15,9 +15,9 @@ use tonic::Status;
 
 use crate::base::proto::RefusesRequest;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::partitions::replicas;
-use crate::cluster::peers::another_cluster;
+use crate::cluster::peer_requests::another_cluster;
 use crate::cluster::proposal::propose_as_leader;
 
 /// How long a peer's report that it is draining stays valid, beyond `cluster.node_down_after`.
@@ -30,13 +30,17 @@ const WITNESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Watches the peers until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let mut tick = ticks::every(POLL_INTERVAL);
-    let mut detector = FailureDetector::new(&broker.liveness);
+    let mut detector = FailureDetector::new(&broker.cluster.liveness);
     loop {
         tick.tick().await;
         // An excluded node must not write to its data directory.
-        let leads = broker.leads(ShardId::ZERO) && !broker.histories.is_excluded();
-        let voters = leads.then(|| broker.shards.voter_sets(ShardId::ZERO));
-        for failure in detector.poll(&broker.liveness, &replicas(&broker), voters.as_deref()) {
+        let leads = broker.cluster.leads(ShardId::ZERO) && !broker.histories.is_excluded();
+        let voters = leads.then(|| broker.cluster.shards.voter_sets(ShardId::ZERO));
+        for failure in detector.poll(
+            &broker.cluster.liveness,
+            &replicas(&broker),
+            voters.as_deref(),
+        ) {
             let why = match failure.reason {
                 Reason::MissedHeartbeat if !has_died(&broker, failure.node).await => continue,
                 Reason::MissedHeartbeat | Reason::Silent => "silent",
@@ -49,28 +53,47 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 
 /// Returns whether a peer's host refuses connections from both this node and another one.
 async fn has_died(broker: &Broker, peer: NodeId) -> bool {
-    broker.shards.dialer().is_refused(peer, PROBE_TIMEOUT).await && has_witness(broker, peer).await
+    broker
+        .cluster
+        .shards
+        .dialer()
+        .is_refused(peer, PROBE_TIMEOUT)
+        .await
+        && has_witness(broker, peer).await
 }
 
 async fn declare_down(broker: &Broker, node: NodeId, incarnation: Incarnation, why: &str) {
     // Log only once: a proposal that fails is retried on every tick.
-    if broker.reports.is_first_declaration(node, incarnation) {
+    if broker
+        .cluster
+        .reports
+        .is_first_declaration(node, incarnation)
+    {
         let report_age_max = broker.config.cluster.node_down_after + DRAIN_REPORT_GRACE;
-        if broker.reports.draining(report_age_max).contains(&node) {
+        if broker
+            .cluster
+            .reports
+            .draining(report_age_max)
+            .contains(&node)
+        {
             tracing::info!(peer = %node, %incarnation, "peer stopped after draining");
         } else {
             tracing::warn!(peer = %node, %incarnation, why, "declaring node down");
         }
     }
     let command = [Command::NodeDown { node, incarnation }];
-    propose_as_leader(broker, ShardId::ZERO, &command).await;
+    propose_as_leader(&broker.cluster, ShardId::ZERO, &command).await;
 }
 
 /// Returns whether another node also finds the peer's port closed. If only this node is refused,
 /// the cause may be a firewall between the two.
 async fn has_witness(broker: &Broker, peer: NodeId) -> bool {
-    let live = broker.live_nodes();
-    let others = broker.visibility.clients(broker).into_iter();
+    let live = broker.cluster.live_nodes();
+    let others = broker
+        .cluster
+        .visibility
+        .clients(&broker.cluster)
+        .into_iter();
     let others = others.filter(|(node, _)| *node != peer && live.contains_key(node));
     let probes: FuturesUnordered<_> = others
         .map(|(_, mut client)| {
@@ -98,7 +121,12 @@ pub(crate) async fn probe_as_witness(
         return Err(another_cluster("a node", &request.cluster));
     }
     let node = u16::try_from(request.node).ok().map(NodeId);
-    let node = node.filter(|node| broker.is_member(*node));
+    let node = node.filter(|node| broker.cluster.is_member(*node));
     let node = node.ok_or_else(|| Status::invalid_argument("unknown node ID"))?;
-    Ok(broker.shards.dialer().is_refused(node, PROBE_TIMEOUT).await)
+    Ok(broker
+        .cluster
+        .shards
+        .dialer()
+        .is_refused(node, PROBE_TIMEOUT)
+        .await)
 }

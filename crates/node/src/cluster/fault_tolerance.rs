@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use raft_store::NodeId;
 
-use crate::cluster::broker::Broker;
+use crate::base::node_list::listed;
+use crate::broker::Broker;
 use crate::cluster::drain::Stage;
-use crate::cluster::listed;
 
 /// Why stopping a node would leave the cluster without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,27 +69,30 @@ impl FaultTolerance {
 impl Broker {
     /// Returns which of the counted nodes are available.
     pub(crate) fn fault_tolerance(&self) -> FaultTolerance {
-        let live = self.live_nodes();
-        let leaving = self.reports.draining(self.liveness.lease.duration());
+        let live = self.cluster.live_nodes();
+        let leaving = self
+            .cluster
+            .reports
+            .draining(self.cluster.liveness.lease.duration());
         let is_available = |node: &NodeId| {
-            let responds = if *node == self.node {
-                self.liveness.lease.is_held()
+            let responds = if *node == self.cluster.node {
+                self.cluster.liveness.lease.is_held()
                     && !self.is_impaired()
                     && self.drain.stage() == Stage::Serving
             } else {
-                !self.liveness.heard.reachable_for(*node).is_zero()
-                    && self.shards.dialer().failing_for(*node).is_none()
+                !self.cluster.liveness.heard.reachable_for(*node).is_zero()
+                    && self.cluster.shards.dialer().failing_for(*node).is_none()
                     && !leaving.contains(node)
-                    && !self.reports.is_starting(*node)
-                    && !self.reports.is_impaired(*node)
+                    && !self.cluster.reports.is_starting(*node)
+                    && !self.cluster.reports.is_impaired(*node)
             };
-            responds && live.contains_key(node) && !self.liveness.is_outside(*node)
+            responds && live.contains_key(node) && !self.cluster.liveness.is_outside(*node)
         };
-        let (available, unavailable) = self.members().counted().partition(is_available);
+        let (available, unavailable) = self.cluster.members().counted().partition(is_available);
         FaultTolerance {
             available,
             unavailable,
-            required: self.majority(),
+            required: self.cluster.majority(),
         }
     }
 
@@ -100,13 +103,13 @@ impl Broker {
     }
 
     pub(super) fn quorum_risk(&self) -> Option<QuorumRisk> {
-        let members = self.members();
+        let members = self.cluster.members();
         // The only voter of a cluster that is growing or being restored is not a single node.
         let mut others = members
             .members
             .iter()
-            .filter(|(node, _)| **node != self.node);
+            .filter(|(node, _)| **node != self.cluster.node);
         let is_single = others.all(|(_, member)| member.leaves && !member.counts);
-        (!is_single).then(|| self.fault_tolerance().risk(self.node))?
+        (!is_single).then(|| self.fault_tolerance().risk(self.cluster.node))?
     }
 }

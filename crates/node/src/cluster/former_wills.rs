@@ -21,7 +21,7 @@ use raft_store::{Shard, ShardId};
 use tokio::time::{Instant, timeout};
 
 use crate::base::ticks::Rest;
-use crate::cluster::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::forwarding::forwarded;
 use crate::delivery::former_wills::Waiting;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -39,9 +39,9 @@ const GROUPS_MAX: usize = 16;
 
 /// Allows each connection to publish as soon as the wills that precede it are complete. Runs until
 /// the incarnation ends.
-pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
+pub(crate) async fn release(cluster: Arc<Cluster>, local: Arc<LocalIncarnation>) {
     let wills = &local.former_wills;
-    let mut changes: Vec<_> = broker.shards.iter().map(Shard::wills_watch).collect();
+    let mut changes: Vec<_> = cluster.shards.iter().map(Shard::wills_watch).collect();
     let mut groups = FuturesUnordered::new();
     let mut published = Vec::new();
     loop {
@@ -50,10 +50,10 @@ pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
         }
         let started = Instant::now();
         // Scan even at the group limit: other connections may have nothing left to wait for.
-        published.extend(wills.take_published(&broker.shards));
+        published.extend(wills.take_published(&cluster.shards));
         if !published.is_empty() && groups.len() < GROUPS_MAX {
             groups.push(wait_until_delivered(
-                &broker,
+                &cluster,
                 std::mem::take(&mut published),
             ));
         }
@@ -74,13 +74,13 @@ pub(crate) async fn release(broker: Arc<Broker>, local: Arc<LocalIncarnation>) {
 }
 
 /// Waits until the outbox items created by these clients' wills have reached every subscriber.
-async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
+async fn wait_until_delivered(cluster: &Cluster, published: Vec<Waiting>) {
     let sources: BTreeSet<ShardId> = published.iter().map(|one| one.shard).collect();
     let clients = Vec::from_iter(published.iter().map(|one| &one.client_id));
-    let needed = forwarded(&broker.shards, &broker.dispatch.routes, sources, &clients).await;
-    delivered_here(broker, &needed).await;
-    let everywhere = broker.visibility.everywhere(broker, &needed);
-    let wait_max = broker.config.cluster.node_down_after * PEER_WAIT_FACTOR;
+    let needed = forwarded(&cluster.shards, &cluster.dispatch.routes, sources, &clients).await;
+    delivered_here(cluster, &needed).await;
+    let everywhere = cluster.visibility.everywhere(cluster, &needed);
+    let wait_max = cluster.config.cluster.node_down_after * PEER_WAIT_FACTOR;
     if timeout(wait_max, everywhere).await.is_err() {
         tracing::warn!("timed out waiting for a node to deliver wills");
     }
@@ -88,9 +88,9 @@ async fn wait_until_delivered(broker: &Broker, published: Vec<Waiting>) {
 }
 
 /// Waits until the messages of the entries up to `needed` are in the mailboxes of this node's clients.
-pub(super) async fn delivered_here(broker: &Broker, needed: &Seen) {
-    broker.dispatch.routes.has_seen(needed).await;
-    if let Some(local) = broker.dispatch.incarnation() {
+pub(super) async fn delivered_here(cluster: &Cluster, needed: &Seen) {
+    cluster.dispatch.routes.has_seen(needed).await;
+    if let Some(local) = cluster.dispatch.incarnation() {
         let is_needed = |shard, index| needed.subscription_index.get(&shard) >= Some(&index);
         let delivered = local.registry.fan_out.delivered(is_needed);
         local.ended.run_until_cancelled(delivered).await;

@@ -8,13 +8,13 @@ use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, Shard, ShardId};
 use tonic::Status;
 
 use crate::base::proto::{CommittedEntry, Gossip, Serving};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::encoding::{report_from_proto, report_to_proto};
 use crate::cluster::migration::SERVING_VERSION_MIN;
 
 /// Builds the gossip that this node sends to a peer.
 pub(crate) fn outgoing(broker: &Broker) -> Gossip {
-    let history = broker.shards.history();
+    let history = broker.cluster.shards.history();
     let committed = history
         .committed()
         .into_iter()
@@ -30,7 +30,7 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
     Gossip {
         is_impaired,
         majority_round_trip_us: round_trip.map_or(0, micros),
-        replica: broker.shards.own().0,
+        replica: broker.cluster.shards.own().0,
         process: *PROCESS,
         batch_format: BATCH_FORMAT,
         directory: match history.provenance() {
@@ -39,18 +39,24 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
         },
         committed: committed.collect(),
         reports: broker
+            .cluster
             .liveness
             .reachability
             .reports()
             .into_iter()
             .map(report_to_proto)
             .collect(),
-        serving: broker.leased().map(|_| Serving {
+        serving: broker.cluster.leased().map(|_| Serving {
             has_capacity: !broker.is_under_pressure()
-                && broker.health.is_ready()
+                && broker.cluster.health.is_ready()
                 && !is_impaired
                 && broker.stalls.acknowledges(),
-            applied_index: broker.shards.iter().map(Shard::applied_index).collect(),
+            applied_index: broker
+                .cluster
+                .shards
+                .iter()
+                .map(Shard::applied_index)
+                .collect(),
             disk_share_bytes: broker.disk.queue_share_bytes(),
         }),
     }
@@ -68,7 +74,7 @@ pub(crate) fn check(
             "the release is older than 0.2.0: upgrade it",
         ));
     };
-    if ReplicaId(gossip.replica) != broker.shards.replica_of(peer) {
+    if ReplicaId(gossip.replica) != broker.cluster.shards.replica_of(peer) {
         return Err(Status::unavailable(
             "the node's log is not the one registered in the cluster",
         ));
@@ -85,8 +91,13 @@ pub(crate) fn check(
             leader,
             index,
         };
-        u16::try_from(shard)
-            .is_ok_and(|shard| broker.shards.history().contradicts(ShardId(shard), id))
+        u16::try_from(shard).is_ok_and(|shard| {
+            broker
+                .cluster
+                .shards
+                .history()
+                .contradicts(ShardId(shard), id)
+        })
     };
     if gossip.committed.iter().any(contradicts) {
         return Err(Status::permission_denied("cluster history mismatch"));
@@ -98,21 +109,24 @@ pub(crate) fn check(
 pub(crate) fn receive(broker: &Broker, peer: NodeId, gossip: Gossip) {
     let directory = (gossip.directory != 0).then_some(DirectoryId(gossip.directory));
     broker
+        .cluster
         .reports
         .record_format(peer, gossip.batch_format, directory);
     let round_trip = Duration::from_micros(gossip.majority_round_trip_us);
     broker
+        .cluster
         .reports
         .record_responsiveness(peer, gossip.is_impaired, round_trip);
-    broker.reports.record_serving(peer, gossip.serving);
+    broker.cluster.reports.record_serving(peer, gossip.serving);
     let reports = gossip
         .reports
         .iter()
         .filter_map(report_from_proto)
         .collect();
-    let members = broker.members();
+    let members = broker.cluster.members();
     let is_member = |node| members.members.contains_key(&node);
     broker
+        .cluster
         .liveness
         .reachability
         .receive(peer, gossip.process, reports, is_member);

@@ -17,7 +17,7 @@ use raft_store::ShardId;
 use tokio::task::JoinSet;
 
 use crate::api::groups::GroupMember;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// A member is stalled if an acknowledgement, or room in its socket, has been awaited for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ impl Groups {
 
 /// Starts the tasks that serve the groups.
 pub(crate) fn spawn(broker: &Arc<Broker>, tasks: &mut JoinSet<()>) {
-    for shard in (0..broker.shards.count()).map(ShardId) {
+    for shard in (0..broker.cluster.shards.count()).map(ShardId) {
         tasks.spawn(duties::run(Arc::clone(broker), shard));
         if shard != ShardId::ZERO {
             tasks.spawn(courier::pass_reports(Arc::clone(broker), shard));

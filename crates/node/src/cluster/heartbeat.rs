@@ -15,11 +15,11 @@ use tonic::Status;
 use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{AnnouncedReply, AnnouncedRequest, HeartbeatReply, HeartbeatRequest};
 use crate::base::{clock, ticks};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::drain::Stage;
 use crate::cluster::encoding::grant_from_proto;
 use crate::cluster::gossip;
-use crate::cluster::peers::announcements;
+use crate::cluster::peer_requests::announcements;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::metrics::count;
 
@@ -33,27 +33,27 @@ static PADDING: [u8; 9000] = [0; 9000];
 
 /// Sends heartbeats to one peer until the task is aborted.
 pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
-    let mut client = PeersClient::new(broker.shards.dialer().channel(peer));
-    let mut tick = ticks::every(broker.beat());
+    let mut client = PeersClient::new(broker.cluster.shards.dialer().channel(peer));
+    let mut tick = ticks::every(broker.cluster.beat());
     let mut up = None;
     let mut padded_at = None;
     loop {
         // Created first, so that a link that comes up during the heartbeat is not missed.
-        let link_up = broker.liveness.reachability.link_up.notified();
-        let local = broker.dispatch.incarnation();
+        let link_up = broker.cluster.liveness.reachability.link_up.notified();
+        let local = broker.cluster.dispatch.incarnation();
         let is_padded = padded_at.is_none_or(|at| {
-            clock::now().saturating_sub(at) >= 2 * broker.liveness.lease.duration()
+            clock::now().saturating_sub(at) >= 2 * broker.cluster.liveness.lease.duration()
         });
         let request = request(&broker, local.as_deref(), is_padded);
         let responded = beat(&broker, local.as_deref(), peer, &mut client, request).await;
-        if broker.liveness.reachability.is_failing(peer) {
+        if broker.cluster.liveness.reachability.is_failing(peer) {
             padded_at = None;
         } else if is_padded {
             padded_at = Some(clock::now());
         }
         if local.is_some() && up.replace(responded) != Some(responded) {
             count::peer_up(peer.0, responded);
-            let address = broker.address_of(peer);
+            let address = broker.cluster.address_of(peer);
             if responded {
                 tracing::info!(%peer, address, "peer is responding to heartbeats");
             } else {
@@ -69,7 +69,7 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
 
 fn request(broker: &Broker, local: Option<&LocalIncarnation>, is_padded: bool) -> HeartbeatRequest {
     HeartbeatRequest {
-        from: u32::from(broker.node.0),
+        from: u32::from(broker.cluster.node.0),
         from_incarnation: local.map_or(0, |local| local.id.incarnation.0),
         cluster: broker.config.cluster.name.clone(),
         draining: broker.drain.stage() != Stage::Serving,
@@ -85,12 +85,20 @@ async fn exchange(
     peer: NodeId,
     client: &mut PeersClient<PeerChannel>,
 ) -> Result<HeartbeatReply, Status> {
-    let reply = timeout(broker.liveness.lease.duration(), client.heartbeat(request)).await;
+    let reply = timeout(
+        broker.cluster.liveness.lease.duration(),
+        client.heartbeat(request),
+    )
+    .await;
     let mut reply = reply
         .map_err(|_elapsed| Status::deadline_exceeded("timeout"))??
         .into_inner();
     let gossip = gossip::check(broker, peer, reply.gossip.take())?;
-    broker.liveness.reachability.responded(peer, gossip.process);
+    broker
+        .cluster
+        .liveness
+        .reachability
+        .responded(peer, gossip.process);
     gossip::receive(broker, peer, gossip);
     Ok(reply)
 }
@@ -109,7 +117,7 @@ async fn beat(
         Ok(reply) => reply,
         Err(status) => {
             tracing::debug!(%peer, %status, "heartbeat failed");
-            broker.liveness.reachability.failed(peer);
+            broker.cluster.liveness.reachability.failed(peer);
             return false;
         }
     };
@@ -117,12 +125,15 @@ async fn beat(
         .responsiveness
         .record(peer, clock::now().saturating_sub(sent));
     let is_starting = reply.incarnation == 0;
-    let (grant, seen) = (grant_from_proto(reply), broker.dispatch.routes.seen());
-    broker.liveness.on_reply(peer, sent, &grant, &seen);
+    let (grant, seen) = (
+        grant_from_proto(reply),
+        broker.cluster.dispatch.routes.seen(),
+    );
+    broker.cluster.liveness.on_reply(peer, sent, &grant, &seen);
     if matches!(grant, Grant::Granted(_) | Grant::NotReady(_)) {
-        broker.reports.record_starting(peer, is_starting);
+        broker.cluster.reports.record_starting(peer, is_starting);
         if announces_drain {
-            broker.reports.record_drain_confirmed(peer, sent);
+            broker.cluster.reports.record_drain_confirmed(peer, sent);
         }
     }
     match (grant, local) {
@@ -154,16 +165,18 @@ pub(crate) async fn keep_lease(broker: Arc<Broker>) {
 
 fn renew(broker: &Broker) {
     let ready = broker
+        .cluster
         .dispatch
         .incarnation()
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
-    let seen = broker.dispatch.routes.seen();
+    let seen = broker.cluster.dispatch.routes.seen();
     // Read the members after `seen`, so that the majority reflects every change in `seen`.
     broker
+        .cluster
         .liveness
         .lease
-        .count_with(&broker.members(), broker.node);
-    broker.liveness.lease.renew(&seen, ready);
+        .count_with(&broker.cluster.members(), broker.cluster.node);
+    broker.cluster.liveness.lease.renew(&seen, ready);
 }
 
 /// Returns the nodes for which the peer has newer announcements than this node.
@@ -187,13 +200,17 @@ async fn fetch_announcements(
     node: NodeId,
     client: &mut PeersClient<PeerChannel>,
 ) {
-    if node == broker.node {
+    if node == broker.cluster.node {
         return;
     }
     let request = AnnouncedRequest {
         node: u32::from(node.0),
     };
-    let Ok(Ok(reply)) = timeout(broker.liveness.lease.duration(), client.announced(request)).await
+    let Ok(Ok(reply)) = timeout(
+        broker.cluster.liveness.lease.duration(),
+        client.announced(request),
+    )
+    .await
     else {
         return;
     };
@@ -210,6 +227,7 @@ async fn fetch_announcements(
             let position = (Incarnation(position.incarnation), position.number);
             local.peer_up(node, position.0);
             broker
+                .cluster
                 .dispatch
                 .routes
                 .announced_all(node, position, filters);

@@ -13,9 +13,10 @@ use raft_store::{Introduction, NodeId};
 use tokio::sync::watch;
 
 use self::verdict::{Foreign, Observations, Phase};
-use super::{Reminder, listed};
+use crate::base::node_list::listed;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
+use crate::cluster::Reminder;
 use crate::cluster::health::Check;
 use crate::cluster::join::{self, date};
 use crate::metrics::HISTORY_CONFLICTS;
@@ -194,7 +195,7 @@ impl Histories {
 impl Broker {
     /// Returns this node's response to an `Identify` request from `caller`.
     pub(crate) fn introduction(&self, caller: NodeId) -> Introduction {
-        let mut own = self.shards.introduction(caller);
+        let mut own = self.cluster.shards.introduction(caller);
         if let Some(Exclusion { reason, activity }) = self.histories.exclusion.borrow().clone() {
             (own.idle, own.history.activity) = (reason, activity);
         }
@@ -211,13 +212,18 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         tick.tick().await;
         let (own, observations) = (
-            broker.shards.introduction(broker.node),
+            broker.cluster.shards.introduction(broker.cluster.node),
             histories.observations().clone(),
         );
         let Judgement {
             conflicts,
             exclusion,
-        } = judge(&observations, &own, broker.shards.history(), Phase::Running);
+        } = judge(
+            &observations,
+            &own,
+            broker.cluster.shards.history(),
+            Phase::Running,
+        );
         let replaced = histories.replaced.get().map(|reason| Exclusion {
             reason: reason.clone(),
             activity: Activity::Deferring,
@@ -228,13 +234,13 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             .send_replace(exclusion.clone())
             .is_some();
         if let Some(Exclusion { reason, .. }) = exclusion {
-            broker.health.fail(Check::Membership, &reason);
+            broker.cluster.health.fail(Check::Membership, &reason);
             if exclusion_reminder.is_due() {
                 join::report(Idle::Excluded, &reason);
             }
         } else if was_excluded {
             exclusion_reminder = Reminder::default();
-            broker.health.pass(Check::Membership);
+            broker.cluster.health.pass(Check::Membership);
             count::idle(None);
         } else if conflicts.is_empty() {
             conflict_reminder = Reminder::default();

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use liveness::IncarnationId;
-use raft_store::{Command, Incarnation, NodeId, ShardId};
+use raft_store::{Command, Incarnation, NodeId, Response, Responses, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::base::clock;
-use crate::cluster::broker::{Broker, incarnation_of};
+use crate::base::node_list::listed;
+use crate::broker::Broker;
 use crate::cluster::health::Check;
 use crate::cluster::partitions::why_partitioned;
 use crate::cluster::{Reminder, former_wills, migration};
@@ -31,32 +32,35 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         let incarnation = begin(&broker).await;
         let id = IncarnationId {
-            node: broker.node,
+            node: broker.cluster.node,
             incarnation,
         };
         tracing::info!(%incarnation, "starting a new incarnation");
         let local = LocalIncarnation::begin(
             id,
-            &broker.dispatch.routes,
-            (broker.shards.count(), &broker.config.cluster.name),
-            &broker.forwarder,
+            &broker.cluster.dispatch.routes,
+            (broker.cluster.shards.count(), &broker.config.cluster.name),
+            &broker.cluster.forwarder,
             &broker.pressure.budget,
         );
-        broker.liveness.lease.reset();
-        broker.dispatch.set_incarnation(Some(Arc::clone(&local)));
-        broker.dispatch.connect(&local);
+        broker.cluster.liveness.lease.reset();
+        broker
+            .cluster
+            .dispatch
+            .set_incarnation(Some(Arc::clone(&local)));
+        broker.cluster.dispatch.connect(&local);
         local.tasks.spawn(former_wills::release(
-            Arc::clone(&broker),
+            Arc::clone(&broker.cluster),
             Arc::clone(&local),
         ));
         local.begin_announcing();
-        for (peer, incarnation) in broker.live_nodes() {
+        for (peer, incarnation) in broker.cluster.live_nodes() {
             local.peer_up(peer, incarnation);
         }
         let serve = async {
             catch_up(&broker, &local).await;
             if !std::mem::replace(&mut has_served, true) {
-                broker.dispatch.start_acl_history();
+                broker.cluster.dispatch.start_acl_history();
             }
             std::future::pending().await
         };
@@ -69,18 +73,18 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             () = clock::watch_forward_steps(|| local.registry.announce()) => {}
         }
         local.registry.announce();
-        broker.liveness.lease.reset();
+        broker.cluster.liveness.lease.reset();
         local.tasks.close();
         local.tasks.wait().await;
-        broker.dispatch.set_incarnation(None);
+        broker.cluster.dispatch.set_incarnation(None);
     }
 }
 
 /// Tells the connections when the lease, the drain stage or the policy changes, so that none of them
 /// waits on a list that all share. Never returns.
 async fn announce_changes(broker: &Broker, local: &LocalIncarnation) {
-    let (mut lease, mut stage) = (broker.liveness.lease.watch(), broker.drain.watch());
-    let mut access = broker.dispatch.access.subscribe();
+    let (mut lease, mut stage) = (broker.cluster.liveness.lease.watch(), broker.drain.watch());
+    let mut access = broker.cluster.dispatch.access.subscribe();
     loop {
         local.registry.announce();
         // The senders live as long as the broker.
@@ -95,26 +99,32 @@ async fn announce_changes(broker: &Broker, local: &LocalIncarnation) {
 /// Obtains an incarnation from shard 0, retrying indefinitely.
 async fn begin(broker: &Broker) -> Incarnation {
     // A new log must first receive all data and become a voter in every shard.
-    while !broker.shards.votes_everywhere() {
-        let is_missing = |peer: &NodeId| broker.liveness.heard.reachable_for(*peer).is_zero();
-        let missing: Vec<NodeId> = broker.peers().into_iter().filter(is_missing).collect();
+    while !broker.cluster.shards.votes_everywhere() {
+        let is_missing =
+            |peer: &NodeId| broker.cluster.liveness.heard.reachable_for(*peer).is_zero();
+        let missing: Vec<NodeId> = broker
+            .cluster
+            .peers()
+            .into_iter()
+            .filter(is_missing)
+            .collect();
         let mut reason =
             "this node has a new log and is copying shard data from its peers".to_owned();
         if !missing.is_empty() {
             reason += &format!(
                 ", or waiting for {} to start or be removed",
-                super::listed(&missing)
+                listed(&missing)
             );
         }
-        broker.health.fail(Check::CaughtUp, &reason);
+        broker.cluster.health.fail(Check::CaughtUp, &reason);
         sleep(RETRY_DELAY).await;
     }
-    let (node, replica) = (broker.node, Some(broker.shards.own()));
+    let (node, replica) = (broker.cluster.node, Some(broker.cluster.shards.own()));
     let command = [Command::NodeUp { node, replica }];
     let mut reminder = Reminder::default();
     loop {
-        if let Some(reason) = migration::obstacle(broker) {
-            broker.health.fail(Check::CaughtUp, &reason);
+        if let Some(reason) = migration::obstacle(&broker.cluster) {
+            broker.cluster.health.fail(Check::CaughtUp, &reason);
             if reminder.is_due() {
                 tracing::error!(reason, "cannot serve at this cluster version");
             }
@@ -125,7 +135,11 @@ async fn begin(broker: &Broker) -> Incarnation {
             sleep(POLL_INTERVAL).await;
             continue;
         }
-        match broker.propose_idempotent(ShardId::ZERO, &command).await {
+        match broker
+            .cluster
+            .propose_idempotent(ShardId::ZERO, &command)
+            .await
+        {
             Ok(responses) => {
                 if let Some(incarnation) = incarnation_of(&responses) {
                     return incarnation;
@@ -133,6 +147,7 @@ async fn begin(broker: &Broker) -> Incarnation {
             }
             Err(error) => {
                 broker
+                    .cluster
                     .health
                     .fail(Check::CaughtUp, "waiting for a quorum in shard 0");
                 tracing::debug!(%error, "failed to start an incarnation; retrying");
@@ -149,13 +164,13 @@ fn may_begin(broker: &Broker) -> bool {
         return false;
     }
     if broker.leaves() {
-        broker.health.fail(Check::Membership, REMOVED);
+        broker.cluster.health.fail(Check::Membership, REMOVED);
         return false;
     }
-    broker.health.pass(Check::Membership);
+    broker.cluster.health.pass(Check::Membership);
     let partitioned = why_partitioned(broker);
     partitioned
-        .inspect(|reason| broker.health.fail(Check::CaughtUp, reason))
+        .inspect(|reason| broker.cluster.health.fail(Check::CaughtUp, reason))
         .is_none()
 }
 
@@ -168,6 +183,7 @@ pub(crate) async fn retire(broker: &Broker, local: &LocalIncarnation) {
     let command = [Command::NodeDown { node, incarnation }];
     let declared = async {
         while broker
+            .cluster
             .propose_idempotent(ShardId::ZERO, &command)
             .await
             .is_err()
@@ -204,34 +220,39 @@ pub(crate) async fn apply_committed(local: &LocalIncarnation) -> bool {
 /// directions. If two nodes cannot reach each other, one of them must not serve.
 async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
     broker
+        .cluster
         .health
         .fail(Check::CaughtUp, "catching up with the shards");
     apply_committed(local).await;
     repeat_declarations(broker, local);
     loop {
-        let changed = broker.dispatch.incarnations_changed.notified();
-        let unknown = broker.live_nodes().into_iter().find(|(peer, incarnation)| {
-            *peer != broker.node
-                && !(broker.dispatch.routes.knows(*peer, *incarnation)
-                    && local.is_connected_to(*peer, *incarnation))
-        });
+        let changed = broker.cluster.dispatch.incarnations_changed.notified();
+        let unknown = broker
+            .cluster
+            .live_nodes()
+            .into_iter()
+            .find(|(peer, incarnation)| {
+                *peer != broker.cluster.node
+                    && !(broker.cluster.dispatch.routes.knows(*peer, *incarnation)
+                        && local.is_connected_to(*peer, *incarnation))
+            });
         let Some((peer, _)) = unknown else { break };
-        let reason = migration::obstacle(broker)
+        let reason = migration::obstacle(&broker.cluster)
             .unwrap_or_else(|| format!("waiting to synchronize subscriptions with node {peer}"));
-        broker.health.fail(Check::CaughtUp, &reason);
+        broker.cluster.health.fail(Check::CaughtUp, &reason);
         // Also poll, because the announcements may arrive through a third node.
         drop(timeout(RETRY_DELAY, changed).await);
     }
     local.set_ready();
-    migration::complete(broker).await;
-    broker.health.pass(Check::CaughtUp);
+    migration::complete(&broker.cluster).await;
+    broker.cluster.health.pass(Check::CaughtUp);
     tracing::info!(incarnation = %local.id.incarnation, "caught up");
 }
 
 /// Proposes `NodeDown` again for declarations that this process did not see applied. Like those in
 /// `Dispatch::node_down`, they must precede everything that this incarnation proposes for clients.
 fn repeat_declarations(broker: &Broker, local: &LocalIncarnation) {
-    let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
+    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     let incarnations = zero.overview().incarnations.clone();
@@ -246,5 +267,13 @@ fn repeat_declarations(broker: &Broker, local: &LocalIncarnation) {
             let command = Command::NodeDown { node, incarnation };
             local.propose(shard, &command, CommandWaiter::None);
         }
+    }
+}
+
+/// Returns the incarnation from the responses to a batch with a single `NodeUp`.
+fn incarnation_of(responses: &Responses) -> Option<Incarnation> {
+    match responses.first() {
+        Some(Response::NodeUp { incarnation }) => Some(*incarnation),
+        _ => None,
     }
 }

@@ -21,12 +21,13 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::migration::{self, SERVING_VERSION_MIN};
-use super::{Reminder, listed};
+use crate::base::node_list::listed;
 use crate::base::timestamp::rfc_3339;
+use crate::cluster::Reminder;
 use crate::cluster::health::{Check, Health};
 use crate::cluster::histories::judge;
 use crate::cluster::histories::verdict::{Observations, Phase};
+use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::error::StartError;
 use crate::metrics::count::{self, Idle};
 

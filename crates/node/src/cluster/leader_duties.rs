@@ -9,7 +9,7 @@ use metrics::gauge;
 use raft_store::{BATCH_FORMAT, Command, Response, ShardId};
 
 use crate::base::{clock, ticks};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::declarations::copy_declarations;
 use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::queue_limits::log_queue_limits;
@@ -35,13 +35,13 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         if broker.histories.is_excluded() {
             continue;
         }
-        if broker.serving().is_some() {
-            (broker.shards.iter()).for_each(|shard| shard.count_served(waited));
+        if broker.cluster.serving().is_some() {
+            (broker.cluster.shards.iter()).for_each(|shard| shard.count_served(waited));
         }
         fences::lift(&broker).await;
         raise_version(&broker).await;
-        for shard in (0..broker.shards.count()).map(ShardId) {
-            if broker.leads(shard) {
+        for shard in (0..broker.cluster.shards.count()).map(ShardId) {
+            if broker.cluster.leads(shard) {
                 copy_declarations(&broker, shard).await;
                 expire_sessions(&broker, shard).await;
                 log_time(&broker, shard).await;
@@ -61,7 +61,7 @@ async fn raise_version(broker: &Broker) {
     let due = upgrade::due_version(broker);
     let mut lowest = BATCH_FORMAT;
     let mut of_zero = 0;
-    for shard in broker.shards.iter() {
+    for shard in broker.cluster.shards.iter() {
         let known = shard.overview().cluster_version;
         lowest = lowest.min(known);
         let is_zero = shard.id() == ShardId::ZERO;
@@ -78,7 +78,7 @@ async fn raise_version(broker: &Broker) {
                 );
                 commands = upgrade::raise(broker, version);
             }
-            propose_as_leader(broker, shard.id(), &commands).await;
+            propose_as_leader(&broker.cluster, shard.id(), &commands).await;
         }
     }
     gauge!(CLUSTER_VERSION).set(f64::from(lowest));
@@ -88,13 +88,13 @@ async fn raise_version(broker: &Broker) {
 /// Shard time advances only through entries. A shard without deadlines writes nothing, and neither
 /// does a node without a lease: without a quorum, each attempt would leave an entry in the log.
 async fn log_time(broker: &Broker, shard: ShardId) {
-    let Some(replica) = broker.shards.shard(shard) else {
+    let Some(replica) = broker.cluster.shards.shard(shard) else {
         return;
     };
     let now = replica.leader_time();
     let is_due = replica.with_machine(|machine| machine.is_time_due(now));
-    if is_due && broker.serving().is_some() {
-        propose_as_leader(broker, shard, &[Command::Barrier]).await;
+    if is_due && broker.cluster.serving().is_some() {
+        propose_as_leader(&broker.cluster, shard, &[Command::Barrier]).await;
     }
 }
 
@@ -102,13 +102,16 @@ async fn log_time(broker: &Broker, shard: ShardId) {
 /// because they must pick the same member of a shared subscription regardless of their own
 /// configuration.
 async fn log_strategies(broker: &Broker, shard: ShardId) {
-    let Some(replica) = broker.shards.shard(shard) else {
+    let Some(replica) = broker.cluster.shards.shard(shard) else {
         return;
     };
     let wanted = &broker.config.mqtt.shared_strategies;
     let change = replica.with_machine(|machine| machine.change_strategies(wanted));
-    if let Some(change) = change.filter(|_| broker.serving().is_some())
-        && propose_as_leader(broker, shard, &[change]).await.first() == Some(&Response::Done)
+    if let Some(change) = change.filter(|_| broker.cluster.serving().is_some())
+        && propose_as_leader(&broker.cluster, shard, &[change])
+            .await
+            .first()
+            == Some(&Response::Done)
     {
         tracing::info!(%shard, strategy = %wanted, "shared subscription strategy changed");
     }

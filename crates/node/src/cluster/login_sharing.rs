@@ -37,8 +37,8 @@ use crate::base::proto::logins::login_sharing_server::{LoginSharing, LoginSharin
 use crate::base::proto::logins::{
     FetchReply, FetchRequest, Position, ReceiverKeyReply, ReceiverKeyRequest, SealedPage,
 };
+use crate::broker::Broker;
 use crate::cluster::Reminder;
-use crate::cluster::broker::Broker;
 
 /// How long `Fetch` waits for a verification before it responds without one.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,7 +80,7 @@ impl From<Unspecified> for SharingError {
 impl SharedLogins {
     /// Creates the exchange without connecting.
     pub(crate) fn new(broker: &Arc<Broker>) -> Self {
-        let clients = PerPeer::new(broker.shards.dialer(), |_, channel| {
+        let clients = PerPeer::new(broker.cluster.shards.dialer(), |_, channel| {
             LoginSharingClient::new(channel)
         });
         Self {
@@ -99,15 +99,15 @@ impl SharedLogins {
     /// users. Never returns.
     pub(crate) async fn run(self) {
         let broker = &self.broker;
-        let mut members = broker.dispatch.watch_members();
-        let mut access = broker.dispatch.access.subscribe();
-        let mut settings = broker.settings();
+        let mut members = broker.cluster.dispatch.watch_members();
+        let mut access = broker.cluster.dispatch.access.subscribe();
+        let mut settings = broker.cluster.settings();
         let mut fetches = BTreeMap::new();
         loop {
             let policy = Arc::clone(&access.borrow_and_update());
             self.discard_removed(&settings, &policy.users.settings);
             settings = Arc::clone(&policy.users.settings);
-            let mut peers = broker.peers();
+            let mut peers = broker.cluster.peers();
             if !(policy.shares_logins && policy.users.are_configured()) {
                 peers.clear();
             }
@@ -177,7 +177,7 @@ impl SharedLogins {
         if let Some(page) = reply.page.take() {
             let link = Link {
                 sender: peer,
-                receiver: self.broker.node,
+                receiver: self.broker.cluster.node,
                 secret: self.secret().await?,
             };
             let encoded = key.open(&link, &page)?;
@@ -191,7 +191,7 @@ impl SharedLogins {
         let mut client = self.clients.get(peer);
         let reply = timeout(KEY_TIMEOUT, client.receiver_key(ReceiverKeyRequest {})).await??;
         let link = Link {
-            sender: self.broker.node,
+            sender: self.broker.cluster.node,
             receiver: peer,
             secret: self.secret().await?,
         };
@@ -202,7 +202,7 @@ impl SharedLogins {
     /// it can be rotated.
     async fn secret(&self) -> Result<Vec<u8>, KeyFileError> {
         let path = &self.broker.config.cluster.secret_file;
-        match (self.broker.shards.dialer().security(), path) {
+        match (self.broker.cluster.shards.dialer().security(), path) {
             (PeerSecurity::Secret(_), Some(path)) => key_file::peer_secret_bytes(path).await,
             (PeerSecurity::Open | PeerSecurity::Tls(_), _) | (_, None) => Ok(Vec::new()),
         }
@@ -211,8 +211,10 @@ impl SharedLogins {
     /// Returns the member that a call claims to come from.
     fn claimed_peer<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let node = caller(request.metadata()).map(|replica| replica.node());
-        node.filter(|node| *node != self.broker.node && self.broker.is_member(*node))
-            .ok_or_else(|| Status::permission_denied("not a member"))
+        node.filter(|node| {
+            *node != self.broker.cluster.node && self.broker.cluster.is_member(*node)
+        })
+        .ok_or_else(|| Status::permission_denied("not a member"))
     }
 }
 
@@ -233,7 +235,7 @@ impl LoginSharing for SharedLogins {
         timeout(WAIT_TIMEOUT, verifications.added(cursor))
             .await
             .ok();
-        if !self.broker.access().shares_logins {
+        if !self.broker.cluster.access().shares_logins {
             return Err(Status::failed_precondition("auth.share_logins is false"));
         }
         let page = verifications.page(cursor);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_store::{Member, MemberTable, NodeId, Refusal, Response, ShardId};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::members::set_members;
 use crate::cluster::migration::SERVING_VERSION_MIN;
@@ -47,26 +47,30 @@ impl Broker {
     ) -> Result<(), ChangeError> {
         let changed = async {
             loop {
-                let table = self.members();
+                let table = self.cluster.members();
                 let next = change(&table)?;
                 // Compare with the stored table: `table` may have addresses known only to this
                 // node.
-                let zero = self.shards.shard(ShardId::ZERO);
+                let zero = self.cluster.shards.shard(ShardId::ZERO);
                 if zero.is_some_and(|zero| {
                     zero.with_machine(|machine| machine.members().members == next)
                 }) {
                     return Ok(());
                 }
                 // Older data may not support the command.
-                self.dispatch
+                self.cluster
+                    .dispatch
                     .routes
                     .until(|| upgrade::version(self).active >= SERVING_VERSION_MIN)
                     .await;
                 let command = [set_members(table.change, next)];
-                if let Ok(responses) = self.propose_idempotent(ShardId::ZERO, &command).await
+                if let Ok(responses) = self
+                    .cluster
+                    .propose_idempotent(ShardId::ZERO, &command)
+                    .await
                     && responses.first() != Some(&Response::Refused(Refusal::OtherMembers))
                 {
-                    let mut members = self.dispatch.watch_members();
+                    let mut members = self.cluster.dispatch.watch_members();
                     let is_known =
                         |known: &std::sync::Arc<MemberTable>| known.change > table.change;
                     // The sender lives as long as the broker.
@@ -88,8 +92,9 @@ impl Broker {
             self.check_single_node(added)?;
         }
         let is_up = |node: NodeId| {
-            node == self.node
-                || (self.is_responding(node) && !self.liveness.reachability.is_failing(node))
+            node == self.cluster.node
+                || (self.is_responding(node)
+                    && !self.cluster.liveness.reachability.is_failing(node))
         };
         for peer in added {
             let (node, address) = (NodeId(peer.id), peer.address.to_string());
@@ -152,8 +157,8 @@ impl Broker {
             .filter(|(_, member)| member.counts && !member.leaves);
         let rest: Vec<NodeId> = rest.map(|(node, _)| *node).collect();
         let is_up = |node: &&NodeId| {
-            (**node == self.node || self.is_responding(**node))
-                && !self.liveness.reachability.is_stalled(**node)
+            (**node == self.cluster.node || self.is_responding(**node))
+                && !self.cluster.liveness.reachability.is_stalled(**node)
         };
         let up = rest.iter().filter(is_up).count();
         if rest.is_empty() {

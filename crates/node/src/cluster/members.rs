@@ -23,7 +23,7 @@ use raft_store::{Command, Member, MemberTable, NodeId, SetMembers, ShardId};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::drain::Stage;
 use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::visibility::members_seen;
@@ -34,12 +34,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs a heartbeat task and a probe task for each peer, following membership changes.
 pub(crate) async fn follow(broker: Arc<Broker>) {
-    let mut changes = broker.dispatch.watch_members();
+    let mut changes = broker.cluster.dispatch.watch_members();
     let mut heartbeats: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
     let mut probes: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
         changes.mark_unchanged();
-        let peers = broker.peers();
+        let peers = broker.cluster.peers();
         heartbeats.retain(|peer, _| peers.contains(peer));
         for peer in &peers {
             let task =
@@ -54,7 +54,7 @@ pub(crate) async fn follow(broker: Arc<Broker>) {
             .iter()
             .map(|peer| NodeId(peer.id));
         let probed: BTreeSet<NodeId> = listed
-            .filter(|peer| *peer != broker.node)
+            .filter(|peer| *peer != broker.cluster.node)
             .chain(peers)
             .collect();
         for (gone, _) in probes.extract_if(.., |peer, _| !probed.contains(peer)) {
@@ -76,11 +76,11 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     let mut leaves = false;
     loop {
         tick.tick().await;
-        let members = broker.members();
+        let members = broker.cluster.members();
         if members.change == 0 || broker.histories.is_excluded() {
             continue;
         }
-        if broker.leads(ShardId::ZERO) {
+        if broker.cluster.leads(ShardId::ZERO) {
             advance(&broker, &members).await;
         }
         let was_leaving = std::mem::replace(&mut leaves, broker.leaves());
@@ -144,30 +144,32 @@ fn next_members(members: &MemberTable, known: &MemberStates) -> Option<BTreeMap<
 }
 
 async fn advance(broker: &Broker, members: &MemberTable) {
-    let live = broker.live_nodes();
+    let live = broker.cluster.live_nodes();
     let is_ready = |node: &NodeId| {
         // A new node may lead shard 0 before it counts.
-        let is_healthy = if *node == broker.node {
-            let own = broker.dispatch.incarnation();
+        let is_healthy = if *node == broker.cluster.node {
+            let own = broker.cluster.dispatch.incarnation();
             own.is_some_and(|local| local.is_ready())
         } else {
-            broker.is_responding(*node) && !broker.reports.is_starting(*node)
+            broker.is_responding(*node) && !broker.cluster.reports.is_starting(*node)
         };
-        live.contains_key(node) && is_healthy && !broker.liveness.reachability.is_stalled(*node)
+        live.contains_key(node)
+            && is_healthy
+            && !broker.cluster.liveness.reachability.is_stalled(*node)
     };
     let which = |predicate: &dyn Fn(&NodeId) -> bool| {
         let nodes = members.members.keys().copied();
         nodes.filter(|node| predicate(node)).collect()
     };
-    let shards = usize::from(broker.shards.count());
+    let shards = usize::from(broker.cluster.shards.count());
     let known = MemberStates {
-        vote: which(&|node| broker.shards.voted_in(*node) == shards),
+        vote: which(&|node| broker.cluster.shards.voted_in(*node) == shards),
         are_ready: which(&is_ready),
         are_live: live.keys().copied().collect(),
-        are_drained: which(&|node| broker.liveness.reachability.is_drained(*node)),
-        have_replicas: which(&|node| broker.shards.has_logs_of(*node)),
+        are_drained: which(&|node| broker.cluster.liveness.reachability.is_drained(*node)),
+        have_replicas: which(&|node| broker.cluster.shards.has_logs_of(*node)),
     };
-    let zero = broker.shards.shard(ShardId::ZERO);
+    let zero = broker.cluster.shards.shard(ShardId::ZERO);
     let stored = zero.map(|zero| zero.with_machine(|machine| Arc::clone(machine.members())));
     // Store the new address of a peer that has moved, so that all nodes use it, even after a
     // restart.
@@ -178,16 +180,16 @@ async fn advance(broker: &Broker, members: &MemberTable) {
         return;
     };
     // Every node that may serve must have seen the previous change.
-    let mut seen = broker.dispatch.routes.seen();
+    let mut seen = broker.cluster.dispatch.routes.seen();
     seen.subscription_index
         .retain(|shard, _| *shard == ShardId::ZERO);
     let last_change = Seen {
         announced: BTreeMap::new(),
         ..seen
     };
-    if members_seen(broker, &last_change).await {
+    if members_seen(&broker.cluster, &last_change).await {
         let command = set_members(members.change, next);
-        propose_as_leader(broker, ShardId::ZERO, &[command]).await;
+        propose_as_leader(&broker.cluster, ShardId::ZERO, &[command]).await;
     }
 }
 
@@ -210,10 +212,20 @@ async fn leave(broker: &Arc<Broker>) {
             drop(broker.request_drain(None, true));
         }
         Stage::Drained => {
-            if let Some(local) = broker.dispatch.incarnation().filter(|_| may_retire(broker)) {
+            if let Some(local) = broker
+                .cluster
+                .dispatch
+                .incarnation()
+                .filter(|_| may_retire(broker))
+            {
                 let (node, incarnation) = (local.id.node, local.id.incarnation);
                 let command = [Command::NodeDown { node, incarnation }];
-                drop(broker.propose_idempotent(ShardId::ZERO, &command).await);
+                drop(
+                    broker
+                        .cluster
+                        .propose_idempotent(ShardId::ZERO, &command)
+                        .await,
+                );
             }
         }
         Stage::Announced | Stage::Closed | Stage::Leaving { .. } | Stage::Immediate => {}
@@ -221,19 +233,28 @@ async fn leave(broker: &Arc<Broker>) {
 }
 
 fn may_retire(broker: &Broker) -> bool {
-    !broker.members().counted().any(|node| node == broker.node)
+    !broker
+        .cluster
+        .members()
+        .counted()
+        .any(|node| node == broker.cluster.node)
 }
 
 impl Broker {
     /// Returns whether `node` currently responds to this node's heartbeats.
     pub(crate) fn is_responding(&self, node: NodeId) -> bool {
-        !self.liveness.responded.reachable_for(node).is_zero()
+        !self
+            .cluster
+            .liveness
+            .responded
+            .reachable_for(node)
+            .is_zero()
     }
 
     /// Returns whether this node is being removed or has been removed.
     pub(crate) fn leaves(&self) -> bool {
-        let members = self.members();
-        let own = members.members.get(&self.node);
+        let members = self.cluster.members();
+        let own = members.members.get(&self.cluster.node);
         members.change > 0 && own.is_none_or(|member| member.leaves)
     }
 }

@@ -9,7 +9,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
 use crate::base::ticks::{self, Rest};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::propose_as_leader;
 
 /// Minimum interval between passes over all sessions.
@@ -24,7 +24,7 @@ const ROUND_DELAY: Duration = Duration::from_millis(5);
 
 /// Frees expired messages while this node leads the shard. Runs until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.shards.shard(shard) else {
+    let Some(replica) = broker.cluster.shards.shard(shard) else {
         return;
     };
     let mut scan = ExpiryScan::default();
@@ -42,7 +42,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
 async fn pass(broker: &Broker, replica: &Shard, scan: &mut ExpiryScan) -> Option<Duration> {
     let (shard, now) = (replica.id(), replica.leader_time());
     let mut searching = Duration::ZERO;
-    while broker.leads(shard) && broker.serving().is_some() {
+    while broker.cluster.leads(shard) && broker.cluster.serving().is_some() {
         if !replica.with_machine(|machine| machine.needs_expiry_scan(scan)) {
             return None;
         }
@@ -53,7 +53,11 @@ async fn pass(broker: &Broker, replica: &Shard, scan: &mut ExpiryScan) -> Option
         let Some(commands) = found else {
             return Some(searching);
         };
-        if propose_as_leader(broker, shard, &commands).await.len() < commands.len() {
+        if propose_as_leader(&broker.cluster, shard, &commands)
+            .await
+            .len()
+            < commands.len()
+        {
             return None;
         }
         sleep(ROUND_DELAY).await;

@@ -14,9 +14,9 @@ use raft_store::transport::identify::Identification;
 use raft_store::{BATCH_FORMAT, Feature, IdentifyError, Joiner, Machine, NodeId, ShardId};
 use tokio::time::timeout;
 
-use crate::cluster::broker::Broker;
+use crate::base::node_list::listed;
+use crate::cluster::Cluster;
 use crate::cluster::health::Check;
-use crate::cluster::{listed, upgrade};
 
 /// The lowest cluster version at which this release serves clients.
 pub(crate) const SERVING_VERSION_MIN: u32 = Feature::GroupQueues.version();
@@ -46,28 +46,28 @@ pub(crate) fn is_unsupported(peer: &Identification) -> bool {
 }
 
 /// Returns the peers that are running an earlier release.
-pub(crate) fn outdated_peers(broker: &Broker) -> Vec<NodeId> {
-    let fresh = broker.config.cluster.node_down_after;
-    let mut peers = broker.peers();
+pub(crate) fn outdated_peers(cluster: &Cluster) -> Vec<NodeId> {
+    let fresh = cluster.config.cluster.node_down_after;
+    let mut peers = cluster.peers();
     peers.retain(|peer| {
-        let format = broker.reports.common_format([*peer].into_iter(), fresh);
+        let format = cluster.reports.common_format([*peer].into_iter(), fresh);
         (1..BATCH_FORMAT).contains(&format)
     });
     peers
 }
 
 /// Returns whether the cluster has yet to rise to [`SERVING_VERSION_MIN`] from an earlier release's data.
-fn has_older_data(broker: &Broker) -> bool {
-    let stored = broker.shards.history().cluster_version();
-    stored.max(upgrade::version(broker).active) < SERVING_VERSION_MIN
+fn has_older_data(cluster: &Cluster) -> bool {
+    let stored = cluster.shards.history().cluster_version();
+    stored.max(cluster.version()) < SERVING_VERSION_MIN
 }
 
 /// Returns why this node only follows the log, and leaves clients and leadership to its peers.
-pub(crate) fn obstacle(broker: &Broker) -> Option<String> {
-    if broker.migration.is_complete() || !has_older_data(broker) {
+pub(crate) fn obstacle(cluster: &Cluster) -> Option<String> {
+    if cluster.migration.is_complete() || !has_older_data(cluster) {
         return None;
     }
-    let outdated = outdated_peers(broker);
+    let outdated = outdated_peers(cluster);
     if outdated.is_empty() {
         return None;
     }
@@ -81,51 +81,51 @@ pub(crate) fn obstacle(broker: &Broker) -> Option<String> {
 
 /// Returns whether the cluster may rise to [`SERVING_VERSION_MIN`] without a grace period. A node that
 /// holds its lease has heard from every member that is not down, and so knows their releases.
-pub(crate) fn may_start(broker: &Broker) -> bool {
-    !has_older_data(broker) || (broker.leased().is_some() && obstacle(broker).is_none())
+pub(crate) fn may_start(cluster: &Cluster) -> bool {
+    !has_older_data(cluster) || (cluster.leased().is_some() && obstacle(cluster).is_none())
 }
 
 /// Waits until the migration is complete, and reports its progress. The replicas must have caught up.
-pub(crate) async fn complete(broker: &Broker) {
+pub(crate) async fn complete(cluster: &Cluster) {
     let is_joined =
         |it: &Machine| it.is_lending() && !it.awaited().any(|it| matches!(it, Joiner::Shard(_)));
     let is_complete = || {
-        let zero = broker.shards.shard(ShardId::ZERO);
+        let zero = cluster.shards.shard(ShardId::ZERO);
         zero.is_some_and(|zero| zero.with_machine(is_joined))
-            && broker
+            && cluster
                 .shards
                 .iter()
                 .all(|it| it.with_machine(Machine::is_lending))
     };
     let mut log_at = Instant::now();
-    if !has_older_data(broker) {
+    if !has_older_data(cluster) {
         // A new cluster has nothing to report.
         log_at += LOG_INTERVAL;
     }
     while !is_complete() {
-        let progress = obstacle(broker).unwrap_or_else(|| progress(broker));
-        broker.health.fail(Check::CaughtUp, &progress);
+        let progress = obstacle(cluster).unwrap_or_else(|| progress(cluster));
+        cluster.health.fail(Check::CaughtUp, &progress);
         if Instant::now() >= log_at {
             log_at = Instant::now() + LOG_INTERVAL;
             tracing::info!(progress, "clients wait until the data is migrated");
         }
-        timeout(CHECK_INTERVAL, broker.dispatch.routes.until(is_complete))
+        timeout(CHECK_INTERVAL, cluster.dispatch.routes.until(is_complete))
             .await
             .ok();
     }
-    broker.migration.0.store(true, Ordering::Release);
+    cluster.migration.0.store(true, Ordering::Release);
 }
 
 /// Describes the current step.
-fn progress(broker: &Broker) -> String {
-    let version = upgrade::version(broker).active;
+fn progress(cluster: &Cluster) -> String {
+    let version = cluster.version();
     if version < SERVING_VERSION_MIN {
         return format!(
             "migrating the data: raising the cluster version from {version} to {SERVING_VERSION_MIN}"
         );
     }
     let (mut sessions, mut messages) = (0, 0);
-    for shard in broker.shards.iter() {
+    for shard in cluster.shards.iter() {
         sessions += shard.with_machine(Machine::pending_work).migrations;
         messages += shard.with_machine(Machine::queued_for_groups);
     }

@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::{
-    Command, Machine, OutboxTarget, ProposerId, Response, Shard, ShardId, model::command,
-};
+use raft_store::model::command;
+use raft_store::{Command, Machine, OutboxTarget, ProposerId, Response, Shard, ShardId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::base::thresholds::Threshold;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::delivery::waiter::CommandWaiter;
 
 /// Maximum number of items in a batch.
@@ -37,7 +36,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Moves the items for `target` out of the outbox of `source` until the node stops.
 pub(crate) async fn drain(broker: Arc<Broker>, source: ShardId, target: ShardId) {
-    let Some(replica) = broker.shards.shard(source) else {
+    let Some(replica) = broker.cluster.shards.shard(source) else {
         return;
     };
     let mut pushes = replica.outbox_watch();
@@ -89,7 +88,7 @@ impl Drain {
         if due || self.taken.saturating_sub(self.trimmed) >= UNTRIMMED_ITEMS_MAX {
             self.trim(broker, self.taken, Vec::new()).await;
         }
-        let Some(replica) = broker.shards.shard(self.source) else {
+        let Some(replica) = broker.cluster.shards.shard(self.source) else {
             return false;
         };
         let to = OutboxTarget::Shard(self.target);
@@ -110,7 +109,7 @@ impl Drain {
         let proposer = ProposerId::Outbox {
             source: self.source,
         };
-        let written = broker.write(self.target, proposer, &commands).await;
+        let written = broker.cluster.write(self.target, proposer, &commands).await;
         match written.as_deref().map(<[Response]>::last) {
             Ok(Some(Response::TookOutbox { refused })) if refused.is_empty() => {
                 self.taken = last;
@@ -145,7 +144,11 @@ impl Drain {
             upto,
             refused,
         }];
-        match broker.propose_idempotent(self.source, &command).await {
+        match broker
+            .cluster
+            .propose_idempotent(self.source, &command)
+            .await
+        {
             Ok(_) => {
                 self.trimmed = upto;
                 self.trim_at = None;
@@ -166,6 +169,7 @@ impl Drain {
 fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<Command> {
     // Declarations originate in shard 0.
     let target = broker
+        .cluster
         .shards
         .shard(target)
         .filter(|_| target != ShardId::ZERO);
@@ -188,7 +192,11 @@ fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<
 pub(crate) async fn watch_bound(broker: Arc<Broker>) {
     loop {
         let largest = |size: fn(&Machine) -> u64| {
-            let sizes = broker.shards.iter().map(|shard| shard.with_machine(size));
+            let sizes = broker
+                .cluster
+                .shards
+                .iter()
+                .map(|shard| shard.with_machine(size));
             sizes.max().unwrap_or(0)
         };
         let fan_out_bytes = largest(Machine::fan_out_bytes);
@@ -207,17 +215,17 @@ pub(crate) async fn report_taken(broker: Arc<Broker>) {
     let mut reported = BTreeMap::new();
     loop {
         ticks::pause(REPORT_INTERVAL).await;
-        let Some(local) = broker.dispatch.incarnation() else {
+        let Some(local) = broker.cluster.dispatch.incarnation() else {
             continue;
         };
-        for shard in (0..broker.shards.count()).map(ShardId) {
-            let upto = broker.dispatch.outbox_taken(shard);
+        for shard in (0..broker.cluster.shards.count()).map(ShardId) {
+            let upto = broker.cluster.dispatch.outbox_taken(shard);
             let report = (local.id.incarnation, upto);
             if upto == 0 || reported.get(&shard) == Some(&report) {
                 continue;
             }
             reported.insert(shard, report);
-            let target = OutboxTarget::Node(broker.node, local.id.incarnation);
+            let target = OutboxTarget::Node(broker.cluster.node, local.id.incarnation);
             let command = Command::Taken {
                 target,
                 upto,

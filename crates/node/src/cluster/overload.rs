@@ -20,20 +20,19 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use self::admission::Reserve;
-pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 use self::connect_queue::ConnectQueue;
-pub(crate) use self::connect_queue::Ticket;
 use self::level::{Level, Thresholds, Usage};
 use self::subscription_pace::SubscriptionPace;
-pub(crate) use self::subscription_pace::{Paced, TooLate};
 use self::subscription_permits::SubscriptionPermits;
-use crate::base::memory;
-use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::base::{memory, ticks};
+use crate::broker::Broker;
 use crate::config::LimitsConfig;
-use crate::metrics;
-use crate::metrics::count;
 use crate::metrics::sums::SUMS;
+use crate::metrics::{self, count};
+
+pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
+pub(crate) use self::connect_queue::Ticket;
+pub(crate) use self::subscription_pace::{Paced, TooLate};
 
 /// Interval between samples while memory is far from the limit.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
@@ -194,7 +193,7 @@ pub(crate) async fn watch_memory(broker: Arc<Broker>) {
     let (mut release_due, mut cgroup_due) = (Instant::now(), Instant::now());
     loop {
         if Instant::now() >= cgroup_due {
-            overload.read_cgroup(&broker.limits());
+            overload.read_cgroup(&broker.cluster.limits());
             cgroup_due = Instant::now() + CGROUP_INTERVAL;
         }
         let thresholds = *overload.thresholds.lock();

@@ -8,12 +8,12 @@ use liveness::{BrokenLink, POLL_INTERVAL, Replicas, Role, ServingSet};
 use metrics::gauge;
 use raft_store::NodeId;
 
+use crate::base::node_list::listed;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::disk_speed::{disk_speed, is_stalled};
 use crate::cluster::drain::Stage;
 use crate::cluster::health::Check;
-use crate::cluster::listed;
 use crate::metrics::BROKEN_LINKS;
 
 /// Monitors the serving set and acts on it until the node stops.
@@ -22,40 +22,46 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         tick.tick().await;
         let replicas = replicas(&broker);
-        let set = broker.liveness.serving_set(role(&broker), &replicas);
+        let set = broker
+            .cluster
+            .liveness
+            .serving_set(role(&broker), &replicas);
         let outside = replicas
             .members
             .iter()
             .copied()
             .filter(|node| set.is_outside(*node));
-        broker.shards.set_unfit_to_lead(outside.collect());
-        let must_step_down = broker.liveness.follow_serving_set(&set, &replicas);
+        broker.cluster.shards.set_unfit_to_lead(outside.collect());
+        let must_step_down = broker.cluster.liveness.follow_serving_set(&set, &replicas);
         report(&broker, &set);
         if must_step_down {
-            broker.shards.step_down().await;
+            broker.cluster.shards.step_down().await;
         }
     }
 }
 
 /// Returns the reason why this node may not start an incarnation, or `None` if it may.
 pub(super) fn why_partitioned(broker: &Broker) -> Option<String> {
-    let set = broker.liveness.serving_set(role(broker), &replicas(broker));
-    stall(broker).or_else(|| objection(&set, broker.node))
+    let set = broker
+        .cluster
+        .liveness
+        .serving_set(role(broker), &replicas(broker));
+    stall(broker).or_else(|| objection(&set, broker.cluster.node))
 }
 
 /// Returns what the local replicas show about the cluster.
 pub(super) fn replicas(broker: &Broker) -> Replicas {
-    let members = broker.members();
+    let members = broker.cluster.members();
     let counted = BTreeSet::from([members.counted().collect()]);
     let mut replicas = Replicas {
         members: members.members.keys().copied().collect(),
-        live: broker.live_nodes(),
+        live: broker.cluster.live_nodes(),
         quorums: counted.clone(),
         led_quorums: counted,
         leaders: BTreeSet::new(),
     };
-    for shard in broker.shards.iter() {
-        let voter_sets = broker.shards.voter_sets(shard.id());
+    for shard in broker.cluster.shards.iter() {
+        let voter_sets = broker.cluster.shards.voter_sets(shard.id());
         if shard.is_leader() {
             replicas.led_quorums.extend(voter_sets.iter().cloned());
         }
@@ -66,46 +72,48 @@ pub(super) fn replicas(broker: &Broker) -> Replicas {
 }
 
 fn role(broker: &Broker) -> Role {
-    let members = broker.members();
+    let members = broker.cluster.members();
     let has_caught_up = broker
+        .cluster
         .dispatch
         .incarnation()
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
     let stage = broker.drain.stage();
     Role {
-        votes: broker.shards.votes_everywhere(),
+        votes: broker.cluster.shards.votes_everywhere(),
         serves: has_caught_up
             && stage == Stage::Serving
-            && members.counted().any(|node| node == broker.node),
+            && members.counted().any(|node| node == broker.cluster.node),
         drained: stage == Stage::Drained,
-        disk: disk_speed(broker),
+        disk: disk_speed(&broker.cluster),
     }
 }
 
 /// Updates the health checks and the gauge.
 fn report(broker: &Broker, set: &ServingSet) {
-    let broken_links = u8::try_from(broker.liveness.broken_links().len()).unwrap_or(u8::MAX);
+    let broken_links =
+        u8::try_from(broker.cluster.liveness.broken_links().len()).unwrap_or(u8::MAX);
     gauge!(BROKEN_LINKS).set(f64::from(broken_links));
     match stall(broker) {
-        Some(reason) => broker.health.fail(Check::Fsync, &reason),
-        None => broker.health.pass(Check::Fsync),
+        Some(reason) => broker.cluster.health.fail(Check::Fsync, &reason),
+        None => broker.cluster.health.pass(Check::Fsync),
     }
     match problem(broker, set) {
-        Some(reason) => broker.health.fail(Check::Reachability, &reason),
-        None => broker.health.pass(Check::Reachability),
+        Some(reason) => broker.cluster.health.fail(Check::Reachability, &reason),
+        None => broker.cluster.health.pass(Check::Reachability),
     }
 }
 
 fn stall(broker: &Broker) -> Option<String> {
-    is_stalled(broker).then(|| "a Raft log write is stalled: check the disk".to_owned())
+    is_stalled(&broker.cluster).then(|| "a Raft log write is stalled: check the disk".to_owned())
 }
 
 /// Returns the reason why clients should not be sent to this node, if any.
 fn problem(broker: &Broker, set: &ServingSet) -> Option<String> {
-    if broker.liveness.is_outside(broker.node) && !is_stalled(broker) {
-        return objection(set, broker.node);
+    if broker.cluster.liveness.is_outside(broker.cluster.node) && !is_stalled(&broker.cluster) {
+        return objection(set, broker.cluster.node);
     }
-    let leader = broker.liveness.unreachable_leader()?;
+    let leader = broker.cluster.liveness.unreachable_leader()?;
     Some(format!(
         "cannot reach node {leader}, which leads a shard: writes to that shard cannot complete"
     ))

@@ -17,12 +17,11 @@ use raft_store::{
 };
 use tokio::time::sleep;
 
-use super::Reminder;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
-use crate::cluster::join;
+use crate::broker::Broker;
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::cluster::proposal::propose_as_leader;
+use crate::cluster::{Reminder, join};
 use crate::metrics::MEMBER_REPLACEMENTS_TOTAL;
 
 /// Interval between probes of an unresponsive peer.
@@ -52,15 +51,21 @@ struct ProbeState {
 /// another process responds with the same id, one of the two runs on a copy of the other's data
 /// directory, and this one must exit.
 pub(crate) async fn detect_duplicate_node(broker: Arc<Broker>) {
-    let (dialer, history) = (broker.shards.dialer(), broker.shards.history());
+    let (dialer, history) = (
+        broker.cluster.shards.dialer(),
+        broker.cluster.shards.history(),
+    );
     let response = loop {
-        let address = broker.address_of(broker.node).unwrap_or_default();
+        let address = broker
+            .cluster
+            .address_of(broker.cluster.node)
+            .unwrap_or_default();
         match IdentifyClient::new(dialer, &address).ask(history).await {
             who @ Ok(_) => break Identification { address, who },
             Err(_) => sleep(PROBE_INTERVAL).await,
         }
     };
-    let own = broker.shards.introduction(broker.node);
+    let own = broker.cluster.shards.introduction(broker.cluster.node);
     let is_twin = |who: &Introduction| {
         who.node == own.node && who.replica == own.replica && is_related(&broker, who)
     };
@@ -75,7 +80,7 @@ pub(crate) async fn detect_duplicate_node(broker: Arc<Broker>) {
 /// Returns whether a node may belong to this cluster. A reused address can lead to another cluster.
 fn is_related(broker: &Broker, who: &Introduction) -> bool {
     let ids = [
-        &broker.shards.history().provenance(),
+        &broker.cluster.shards.history().provenance(),
         &who.history.provenance,
     ]
     .map(|of| of.history().map(|history| history.id));
@@ -95,7 +100,7 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
     loop {
         tokio::select! {
             _ = tick.tick() => {}
-            () = broker.shards.dialer().hinted(peer) => {}
+            () = broker.cluster.shards.dialer().hinted(peer) => {}
         }
         match problem(&broker, peer).await {
             Some(problem) => state.record_missing(&broker, &problem),
@@ -109,28 +114,31 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
 /// Returns whether heartbeats show that the peer is at its known address and has this history.
 fn is_healthy(broker: &Broker, peer: NodeId) -> bool {
     broker.is_responding(peer)
-        && broker.liveness.lease.is_held()
-        && !broker.liveness.reachability.is_failing(peer)
-        && !broker.shards.history().refuses(peer)
+        && broker.cluster.liveness.lease.is_held()
+        && !broker.cluster.liveness.reachability.is_failing(peer)
+        && !broker.cluster.shards.history().refuses(peer)
         && broker.histories.observations().foreign(peer).is_none()
 }
 
 /// Probes the peer, and returns its problem as the rest of a sentence that starts with "node N".
 async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
-    let is_member = broker.is_member(peer);
+    let is_member = broker.cluster.is_member(peer);
     if is_member && is_healthy(broker, peer) {
         broker.histories.observations().record_member(peer);
         return None;
     }
-    let own = broker.shards.introduction(broker.node);
+    let own = broker.cluster.shards.introduction(broker.cluster.node);
     // Only a single voter must probe non-members: it has no other voters to reveal a conflict.
     if !is_member && own.history.voters.len() > 1 {
         broker.histories.observations().forget(peer);
         return None;
     }
-    let (dialer, history) = (broker.shards.dialer(), broker.shards.history());
+    let (dialer, history) = (
+        broker.cluster.shards.dialer(),
+        broker.cluster.shards.history(),
+    );
     let response = dialer
-        .identify(peer, Some(broker.shards.replica_of(peer)), history)
+        .identify(peer, Some(broker.cluster.shards.replica_of(peer)), history)
         .await;
     let relation = observe(broker, &own, peer, &response);
     if !is_member {
@@ -142,6 +150,7 @@ async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
             Provenance::Unknown | Provenance::Known(_) => None,
         };
         broker
+            .cluster
             .reports
             .record_format(peer, who.batch_format, directory);
         if who.joins {
@@ -174,15 +183,23 @@ fn observe(
         broker.histories.observations().record_silent(peer);
         return None;
     };
-    let relation = broker.shards.history().relation(&own.history.voters, who);
+    let relation = broker
+        .cluster
+        .shards
+        .history()
+        .relation(&own.history.voters, who);
     broker
         .histories
         .observations()
         .record(peer, relation, &who.history, &who.members);
     let is_foreign = matches!(relation, Relation::OtherCluster | Relation::Diverged);
-    broker.shards.dialer().set_diverged(peer, is_foreign);
+    broker
+        .cluster
+        .shards
+        .dialer()
+        .set_diverged(peer, is_foreign);
     // A lagging peer may report an earlier log of this node.
-    let (known, since) = broker.shards.known_log(broker.node);
+    let (known, since) = broker.cluster.shards.known_log(broker.cluster.node);
     let is_news = own.replica.is_first() || (known == own.replica && who.yours_since > since);
     if relation == Relation::Same
         && is_news
@@ -203,16 +220,20 @@ async fn has_moved(broker: &Broker, peer: NodeId, own: &Introduction) -> bool {
         .iter()
         .find(|listed| listed.id == peer.0);
     let addresses = broker
+        .cluster
         .address_of(peer)
         .zip(configured.map(|listed| listed.address.to_string()));
     let Some((listed, address)) = addresses.filter(|(listed, address)| listed != address) else {
         return false;
     };
-    let (dialer, history) = (broker.shards.dialer(), broker.shards.history());
+    let (dialer, history) = (
+        broker.cluster.shards.dialer(),
+        broker.cluster.shards.history(),
+    );
     // Ignore a stale process that was left running when the peer moved.
     let is_peer = |who: Introduction| match history.relation(&own.history.voters, &who) {
         Relation::Empty => who.node == peer,
-        Relation::Same => who.node == peer && broker.shards.is_current(who.replica),
+        Relation::Same => who.node == peer && broker.cluster.shards.is_current(who.replica),
         Relation::OtherCluster | Relation::Diverged => false,
     };
     if !IdentifyClient::new(dialer, &address)
@@ -224,7 +245,10 @@ async fn has_moved(broker: &Broker, peer: NodeId, own: &Introduction) -> bool {
     }
     tracing::warn!(%peer, listed, address, "peer has moved; using its cluster.peers address");
     dialer.found_at(peer, listed, address);
-    broker.dispatch.set_members(broker.members());
+    broker
+        .cluster
+        .dispatch
+        .set_members(broker.cluster.members());
     true
 }
 
@@ -238,9 +262,9 @@ impl ProbeState {
         let mut error = None;
         if is_due && is_near && is_healthy(broker, peer) {
             self.redialed = Instant::now();
-            if let Some(client) = broker.shards.dialer().new_inquiry(peer)
+            if let Some(client) = broker.cluster.shards.dialer().new_inquiry(peer)
                 && let Err(IdentifyError::Unreachable(reason)) =
-                    client.ask(broker.shards.history()).await
+                    client.ask(broker.cluster.shards.history()).await
             {
                 error = Some(reason);
             }
@@ -253,7 +277,7 @@ impl ProbeState {
             tracing::warn!(%peer, reason = error, "new connections to the peer fail; check the cluster secret or CA");
         }
         let error = error.filter(|_| self.redial_failures >= REDIAL_FAILURES_MIN);
-        broker.reports.record_connect_error(peer, error);
+        broker.cluster.reports.record_connect_error(peer, error);
     }
 
     fn record_missing(&mut self, broker: &Broker, problem: &str) {
@@ -261,7 +285,7 @@ impl ProbeState {
         if since.elapsed() >= WARN_DELAY && self.reminder.is_due() {
             tracing::warn!(
                 peer = %self.peer,
-                address = broker.address_of(self.peer),
+                address = broker.cluster.address_of(self.peer),
                 for_s = since.elapsed().as_secs(),
                 reason = format!("node {} {problem}", self.peer),
                 "peer is unavailable"
@@ -271,7 +295,7 @@ impl ProbeState {
 
     fn record_found(&mut self, broker: &Broker) {
         if self.reminder.was_due() {
-            let address = broker.address_of(self.peer);
+            let address = broker.cluster.address_of(self.peer);
             tracing::info!(peer = %self.peer, address, "peer is available again");
         }
         self.missing_since = None;
@@ -283,7 +307,7 @@ impl ProbeState {
 /// replicate their data to it.
 async fn admit(broker: &Broker, replica: ReplicaId) {
     let node = replica.node();
-    let zero = broker.shards.shard(ShardId::ZERO);
+    let zero = broker.cluster.shards.shard(ShardId::ZERO);
     let Some(zero) = zero.filter(|zero| zero.is_leader()) else {
         return;
     };
@@ -298,8 +322,8 @@ async fn admit(broker: &Broker, replica: ReplicaId) {
         replica,
         unix_s: now.map_or(0, |now| now.as_secs()),
     };
-    propose_as_leader(broker, ShardId::ZERO, &[command]).await;
-    if broker.shards.replica_of(node) == replica {
+    propose_as_leader(&broker.cluster, ShardId::ZERO, &[command]).await;
+    if broker.cluster.shards.replica_of(node) == replica {
         counter!(MEMBER_REPLACEMENTS_TOTAL).increment(1);
         tracing::warn!(
             peer = %node,

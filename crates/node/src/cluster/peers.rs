@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::{ClientId, TopicFilter};
+use codec::ClientId;
 use futures::Stream;
 use liveness::{Change, IncarnationId, Seen};
-use raft_store::{Incarnation, NodeId, ShardId, refuse_peer};
+use raft_store::{Incarnation, NodeId, ShardId};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,11 +24,11 @@ use crate::base::proto::{
     HeartbeatReply, HeartbeatRequest, LiveAck, LiveFrame, LiveHello, RefusesReply, RefusesRequest,
     StatisticsReply, StatisticsRequest,
 };
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
+use crate::cluster::peer_requests::{announcements, another_cluster, filter, is_over, member};
 use crate::cluster::{failure_detection, former_wills, heartbeat, statistics};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::received::ReceivedItems;
-use crate::delivery::routes::Announcements;
 
 /// The status message for a call from or to an incarnation that has ended.
 pub(super) const OVER: &str = "this incarnation was declared down";
@@ -59,43 +59,11 @@ impl PeerService {
 
     fn incarnation(&self) -> Result<Arc<LocalIncarnation>, Status> {
         self.broker
+            .cluster
             .dispatch
             .incarnation()
             .ok_or_else(|| Status::unavailable("no incarnation yet"))
     }
-}
-
-/// Returns the caller's node ID if it is a member of this cluster.
-pub(super) fn member(broker: &Broker, cluster: &str, from: u32) -> Result<NodeId, Status> {
-    if cluster != broker.config.cluster.name {
-        return Err(another_cluster(&format!("node {from}"), cluster));
-    }
-    let node = u16::try_from(from).map(NodeId).ok();
-    node.filter(|node| broker.is_member(*node)).ok_or_else(|| {
-        refuse_peer(&format!("node {from}"), "node", "not a member");
-        Status::permission_denied("not a member")
-    })
-}
-
-/// Returns whether an incarnation is known to have ended.
-pub(super) fn is_over(broker: &Broker, node: NodeId, incarnation: Incarnation) -> bool {
-    let Some(shard) = broker.shards.shard(ShardId::ZERO) else {
-        return false;
-    };
-    let overview = shard.overview();
-    overview.incarnations.iter().any(|&(known, newest, down)| {
-        known == node && (newest > incarnation || (newest == incarnation && down))
-    })
-}
-
-/// Refuses a call that is meant for another cluster.
-pub(crate) fn another_cluster(peer: &str, cluster: &str) -> Status {
-    refuse_peer(
-        peer,
-        "cluster",
-        &format!("request is for cluster {cluster:?}"),
-    );
-    Status::permission_denied("cluster name mismatch")
 }
 
 #[tonic::async_trait]
@@ -118,8 +86,8 @@ impl Peers for PeerService {
             cluster,
         } = hello;
         let from_incarnation = Incarnation(from_incarnation);
-        let peer = member(&self.broker, &cluster, from)?;
-        if is_over(&self.broker, peer, from_incarnation) {
+        let peer = member(&self.broker.cluster, &cluster, from)?;
+        if is_over(&self.broker.cluster, peer, from_incarnation) {
             return Err(Status::failed_precondition(OVER));
         }
         let local = self.incarnation()?;
@@ -178,14 +146,15 @@ impl Peers for PeerService {
         let needed = needed(request.get_ref())?;
         let seen = async {
             if request.get_ref().delivered {
-                former_wills::delivered_here(&self.broker, &needed).await;
+                former_wills::delivered_here(&self.broker.cluster, &needed).await;
             } else {
-                self.broker.dispatch.routes.has_seen(&needed).await;
+                self.broker.cluster.dispatch.routes.has_seen(&needed).await;
             }
         };
         let seen = timeout(SEEN_TIMEOUT, seen).await.is_ok();
         let long_over = self
             .broker
+            .cluster
             .expired_nodes()
             .into_iter()
             .map(|node| u32::from(node.0))
@@ -193,7 +162,7 @@ impl Peers for PeerService {
         Ok(Response::new(AwaitSeenReply {
             seen,
             long_over,
-            lease_ms: self.broker.liveness.lease.duration_ms(),
+            lease_ms: self.broker.cluster.liveness.lease.duration_ms(),
             idle: !self.incarnation().is_ok_and(|local| local.is_ready()),
         }))
     }
@@ -214,7 +183,9 @@ impl Peers for PeerService {
         if request.get_ref().cluster != self.broker.config.cluster.name {
             return Err(another_cluster("a node", &request.get_ref().cluster));
         }
-        Ok(Response::new(statistics::of_this_node(&self.broker)))
+        Ok(Response::new(statistics::of_this_node(
+            &self.broker.cluster,
+        )))
     }
 
     async fn announced(
@@ -223,7 +194,12 @@ impl Peers for PeerService {
     ) -> Result<Response<AnnouncedReply>, Status> {
         let node = u16::try_from(request.into_inner().node)
             .map_err(|_range| Status::invalid_argument("invalid node ID"))?;
-        let known = self.broker.dispatch.routes.announcements_of(NodeId(node));
+        let known = self
+            .broker
+            .cluster
+            .dispatch
+            .routes
+            .announcements_of(NodeId(node));
         let Some(((incarnation, number), filters)) = known else {
             return Ok(Response::new(AnnouncedReply::default()));
         };
@@ -262,19 +238,6 @@ fn needed(request: &AwaitSeenRequest) -> Result<Seen, Status> {
     Ok(needed)
 }
 
-/// Parses the filters and member counts that a peer has announced.
-pub(crate) fn announcements(filters: &[String], members: &[u32]) -> Result<Announcements, Status> {
-    let members = members.iter().copied().chain(std::iter::repeat(1));
-    let filters = filters.iter().zip(members);
-    filters
-        .map(|(text, members)| Ok((filter(text)?, members.max(1))))
-        .collect()
-}
-
 fn client_id(text: &str) -> Result<ClientId, Status> {
     ClientId::new(text).map_err(|error| Status::invalid_argument(error.to_string()))
-}
-
-fn filter(text: &str) -> Result<TopicFilter, Status> {
-    TopicFilter::try_from(text).map_err(|error| Status::invalid_argument(error.to_string()))
 }

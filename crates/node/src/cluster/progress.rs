@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use raft_store::ConnectionId;
 
 use crate::base::ticks::{self, Rest};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::health::Check;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
@@ -81,7 +81,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
         let (mut publishers, mut subscribers) = (Vec::new(), Vec::new());
         let mut spent = Duration::ZERO;
         // Without a lease everything waits, which its own check reports.
-        let local = broker.serving();
+        let local = broker.cluster.serving();
         if let Some(local) = &local {
             for turn in local.registry.mailboxes().chunks(TURN_CONNECTIONS) {
                 let began = Instant::now();
@@ -117,7 +117,10 @@ fn backlog_mark(
     if !is_hosted {
         return Some((mark, None));
     }
-    let shard = broker.shards.shard(broker.shard_of(&client_id))?;
+    let shard = broker
+        .cluster
+        .shards
+        .shard(broker.cluster.shard_of(&client_id))?;
     shard.with_machine(|machine| {
         let has_unsent = machine.backlog_len(&client_id) > mailbox.traffic.in_flight();
         has_unsent.then(|| (mark, machine.oldest_in_flight(&client_id)))
@@ -132,13 +135,13 @@ fn report(
     count::stalls::stalled(publishers.len(), subscribers.len());
     let name = |id: &ConnectionId| Some(local?.registry.client(*id)?.0.as_str().to_owned());
     if publishers.is_empty() {
-        broker.health.pass(Check::Progress);
+        broker.cluster.health.pass(Check::Progress);
     } else {
         let example = publishers.iter().find_map(name).unwrap_or_default();
         let seconds = STALLED_AFTER.as_secs();
         let reason =
             format!("client {example:?} has waited more than {seconds} s for an acknowledgement");
-        broker.health.fail(Check::Progress, &reason);
+        broker.cluster.health.fail(Check::Progress, &reason);
     }
     let found = Found {
         publishers: publishers.len(),

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raft_store::{Command, ProposerId, Response, Responses, ShardId};
+use raft_store::{Batch, Command, ProposerId, Response, Responses, ShardId, encode_command};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::cluster::broker::{Broker, unnumbered};
+use crate::cluster::Cluster;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
 
@@ -40,7 +40,7 @@ pub(crate) async fn propose(
 /// Proposes commands that are safe to repeat. A failure is logged, and the caller retries in its
 /// next round. They are never forwarded: a node that has lost the lead decided from an outdated view.
 pub(crate) async fn propose_as_leader(
-    broker: &Broker,
+    cluster: &Cluster,
     shard: ShardId,
     commands: &[Command],
 ) -> Responses {
@@ -48,9 +48,19 @@ pub(crate) async fn propose_as_leader(
         return Responses::default();
     }
     let batch = unnumbered(ProposerId::Idempotent, commands);
-    let written = broker.forwarder.send_as_leader(shard, &batch).await;
+    let written = cluster.forwarder.send_as_leader(shard, &batch).await;
     written.unwrap_or_else(|error| {
         tracing::debug!(%shard, %error, "leader proposal failed; retrying");
         Responses::default()
     })
+}
+
+/// Returns a batch that belongs to no numbered stream.
+pub(crate) fn unnumbered(proposer: ProposerId, commands: &[Command]) -> Batch {
+    Batch {
+        proposer,
+        sequence: 0,
+        leader_time: codec::Timestamp::ZERO,
+        commands: commands.iter().map(encode_command).collect(),
+    }
 }

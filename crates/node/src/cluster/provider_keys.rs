@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::jwt::provider::{self, FetchError, Provider, SETTING_PREFIX};
 use crate::access::jwt::removals::Removals;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 use crate::metrics::count;
@@ -76,10 +76,13 @@ impl ProviderKeys {
 /// Refreshes the keys periodically, on request and after each reload. Runs until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>) {
     let progress = &broker.provider_keys.0;
-    let (mut requests, mut access) = (progress.subscribe(), broker.dispatch.access.subscribe());
+    let (mut requests, mut access) = (
+        progress.subscribe(),
+        broker.cluster.dispatch.access.subscribe(),
+    );
     let (mut url_setting, mut removals) = (Utf8::default(), Removals::default());
     loop {
-        let provider = broker.access().provider.clone();
+        let provider = broker.cluster.access().provider.clone();
         let (mut due, mut has_failed) = (None, false);
         if let Some(provider) = &provider {
             progress.send_modify(|it| it.is_running = true);
@@ -119,8 +122,8 @@ async fn refresh(
     name: &Utf8,
     removals: &mut Removals,
 ) -> Result<Option<Duration>, RefreshError> {
-    broker.wait_until_serving().await;
-    let before = broker.settings().get(name).cloned();
+    broker.cluster.wait_until_serving().await;
+    let before = broker.cluster.settings().get(name).cloned();
     let client = Arc::clone(provider);
     let published = spawn_blocking(move || client.fetch()).await??;
     let now = Instant::now().into_std();
@@ -139,9 +142,9 @@ async fn refresh(
         }
         Ok(replace(settings, name, &keys))
     };
-    broker.change_settings(change).await?;
+    broker.cluster.change_settings(change).await?;
     tracing::info!("the keys from auth.jwt.jwks_url have changed");
-    let settings = broker.settings();
+    let settings = broker.cluster.settings();
     if settings.get(name).is_some_and(|it| it.value != keys) {
         // The keys of the other node may include one that this node has to remove.
         return Ok(Some(REQUEST_INTERVAL));

@@ -3,27 +3,31 @@
 
 use raft_store::{Command, QueueLimits, Response, ShardId};
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::propose_as_leader;
 use crate::config::QueueStorage;
 
 /// Proposes the current limits of a shard that this node leads, if the log has other ones.
 pub(crate) async fn log_queue_limits(broker: &Broker, shard: ShardId) {
-    let logged = broker.shards.shard(shard).and_then(|replica| {
+    let logged = broker.cluster.shards.shard(shard).and_then(|replica| {
         replica.with_machine(|machine| machine.maintains_queues().then(|| machine.queue_limits()))
     });
-    let Some(logged) = logged.filter(|_| broker.leased().is_some()) else {
+    let Some(logged) = logged.filter(|_| broker.cluster.leased().is_some()) else {
         return;
     };
     let logged_share = logged.and_then(|logged| logged.disk_share_bytes);
     let reported = |node| {
-        if node == broker.node {
+        if node == broker.cluster.node {
             return Some(broker.disk.queue_share_bytes()).filter(|share| *share > 0);
         }
-        broker.reports.disk_share(node)
+        broker.cluster.reports.disk_share(node)
     };
-    let share = share_of_majority(broker.members().counted().map(reported), logged_share);
+    let share = share_of_majority(
+        broker.cluster.members().counted().map(reported),
+        logged_share,
+    );
     let limits = broker
+        .cluster
         .limits()
         .of_session(QueueStorage::Disk, u16::MAX, false);
     let wanted = QueueLimits {
@@ -35,7 +39,8 @@ pub(crate) async fn log_queue_limits(broker: &Broker, shard: ShardId) {
     if logged == Some(wanted) {
         return;
     }
-    let responses = propose_as_leader(broker, shard, &[Command::SetQueueLimits(wanted)]).await;
+    let responses =
+        propose_as_leader(&broker.cluster, shard, &[Command::SetQueueLimits(wanted)]).await;
     if responses.first() == Some(&Response::Done)
         && let (None, Some(bytes)) = (logged_share, wanted.disk_share_bytes)
     {

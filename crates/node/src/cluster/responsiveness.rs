@@ -20,7 +20,7 @@ use raft_store::{Command, NodeId, ShardId};
 
 use self::writes::Writes;
 use crate::base::clock;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::disk_speed::{is_stalled, slow_write};
 use crate::cluster::health::Check;
 use crate::cluster::migration;
@@ -180,36 +180,37 @@ impl Responsiveness {
 impl Broker {
     /// Returns whether a majority cannot depend on this node, although it may respond.
     pub(crate) fn is_impaired(&self) -> bool {
-        let has_lost_lease = self.liveness.lease.losses() > 0 && !self.liveness.lease.is_held();
+        let has_lost_lease =
+            self.cluster.liveness.lease.losses() > 0 && !self.cluster.liveness.lease.is_held();
         has_lost_lease || self.responsiveness.judge.lock().impairment().is_some()
     }
 
     /// Judges this node anew, and applies the result to leadership, batching and readiness.
     pub(crate) fn update_responsiveness(&self) {
-        let (members, cluster) = (self.members(), &self.config.cluster);
-        let peers = members.counted().filter(|node| *node != self.node);
+        let (members, cluster) = (self.cluster.members(), &self.config.cluster);
+        let peers = members.counted().filter(|node| *node != self.cluster.node);
         let mut round_trips: Vec<_> = peers
             .filter_map(|peer| self.responsiveness.round_trip(peer))
             .collect();
         round_trips.sort_unstable();
-        let nearest = self.majority().checked_sub(2);
+        let nearest = self.cluster.majority().checked_sub(2);
         let timeout = cluster.election_timeout.1.min(cluster.lease);
         let seen = Observation {
             now: clock::now(),
             round_trip: nearest.and_then(|last| round_trips.get(last).copied()),
-            best: self.reports.best_round_trip(cluster.link_timeout()),
+            best: self.cluster.reports.best_round_trip(cluster.link_timeout()),
             round_trip_max: timeout * ROUND_TRIP_PERCENT_MAX / 100,
             write: self.measure_writes(),
-            slow_write: slow_write(self),
+            slow_write: slow_write(&self.cluster),
             response_max: cluster.election_timeout.1 * ROUND_TRIP_PERCENT_MAX / 100,
-            lease_losses: self.liveness.lease.losses(),
-            is_stalled: is_stalled(self),
+            lease_losses: self.cluster.liveness.lease.losses(),
+            is_stalled: is_stalled(&self.cluster),
         };
         let mut judge = self.responsiveness.judge.lock();
         let was_reluctant = judge.is_reluctant();
         judge.observe(seen);
         let (is_reluctant, impairment) = (judge.is_reluctant(), judge.impairment());
-        self.shards.set_lapsed(judge.has_lapsed());
+        self.cluster.shards.set_lapsed(judge.has_lapsed());
         drop(judge);
         if is_reluctant && !was_reluctant {
             let round_trip_ms = seen.round_trip.map(|round_trip| round_trip.as_millis());
@@ -219,24 +220,25 @@ impl Broker {
                 "this node is slow or unsteady; avoiding leadership"
             );
         }
-        self.shards
-            .set_reluctant(is_reluctant || migration::obstacle(self).is_some());
-        for shard in self.shards.iter() {
+        self.cluster
+            .shards
+            .set_reluctant(is_reluctant || migration::obstacle(&self.cluster).is_some());
+        for shard in self.cluster.shards.iter() {
             shard.set_io_latency(seen.round_trip.unwrap_or_default(), seen.write);
         }
         match impairment {
-            Some(reason) => self.health.fail(Check::Responsive, reason),
-            None => self.health.pass(Check::Responsive),
+            Some(reason) => self.cluster.health.fail(Check::Responsive, reason),
+            None => self.cluster.health.pass(Check::Responsive),
         }
     }
 
     /// Returns the shortest recent write to the log, and causes another one if that is needed.
     fn measure_writes(&self) -> Duration {
-        let storage = self.shards.storage_health();
+        let storage = self.cluster.shards.storage_health();
         let mut writes = self.responsiveness.writes.lock();
         writes.observe(clock::now(), &storage);
-        if writes.take_probe(slow_write(self))
-            && let Some(local) = self.dispatch.incarnation()
+        if writes.take_probe(slow_write(&self.cluster))
+            && let Some(local) = self.cluster.dispatch.incarnation()
         {
             local.propose(ShardId::ZERO, &Command::Barrier, CommandWaiter::None);
         }

@@ -7,9 +7,9 @@ use raft_store::model::command::Logging;
 use raft_store::{Feature, ShardId};
 use router::covers;
 
-use crate::cluster::broker::Broker;
+use crate::cluster::Cluster;
 
-impl Broker {
+impl Cluster {
     /// Returns the shard that stores the retained message of a topic.
     pub(crate) fn shard_of_topic(&self, topic: &TopicName) -> ShardId {
         ShardId::of_topic(topic.as_str(), self.shards.count())

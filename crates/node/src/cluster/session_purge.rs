@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use raft_store::model::command;
 use raft_store::{
     Command, Connect, Ending, GroupCommand, Holder, Response, SessionView, ShardId, group_of_queue,
-    model::command,
 };
 use session::SessionLimits;
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::{NoResponse, propose};
 use crate::delivery::backlog::LiveLimits;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -37,10 +37,10 @@ pub(crate) async fn purge(
     local: &LocalIncarnation,
     view: &SessionView,
 ) -> Result<(), PurgeError> {
-    let shard = broker.shard_of(&view.client_id);
+    let shard = broker.cluster.shard_of(&view.client_id);
     let Some(group) = group_of_queue(&view.client_id) else {
         purge_in(broker, local, shard, view).await?;
-        super::sinks::queue::replace(broker, &view.client_id).await;
+        crate::cluster::sinks::queue::replace(broker, &view.client_id).await;
         return Ok(());
     };
     propose(local, shard, &GroupCommand::Declare(group, None).into()).await?;

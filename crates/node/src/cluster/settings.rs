@@ -13,19 +13,16 @@ use liveness::Seen;
 use raft_store::{Command, Response, SettingChange, Settings, ShardId};
 use tokio::time::{sleep, timeout};
 
-use crate::access::users::{self, ClusterUser};
-use crate::access::{self};
-use crate::base::audit;
-use crate::cluster::broker::Broker;
+use crate::access::{self, users};
+use crate::cluster::Cluster;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::proposal::propose;
-use crate::config::FirstUser;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::trace;
 
 /// Timeout of a settings change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a read waits for this node to become current.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of users. Every node holds the settings in memory.
@@ -38,7 +35,7 @@ pub(crate) const BANS_MAX: usize = 10_000;
 /// New values by name; `None` removes the setting.
 pub(crate) type Wanted = BTreeMap<Utf8, Option<Bytes>>;
 
-impl Broker {
+impl Cluster {
     /// Returns the settings in effect on this node.
     pub(crate) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&self.access().users.settings)
@@ -124,21 +121,6 @@ impl Broker {
             .map_err(|_elapsed| ChangeError::SettingsTimeout)?
     }
 
-    /// Hashes a password for storage once a hashing permit is available. Returns `None` if hashing
-    /// fails or the node is stopping.
-    pub(crate) async fn hash_password(&self, password: String) -> Option<String> {
-        let permit = Arc::clone(&self.logins.hashing)
-            .acquire_owned()
-            .await
-            .ok()?;
-        let hashed = tokio::task::spawn_blocking(move || {
-            let hash = access::hash_password(&password);
-            drop(permit);
-            hash
-        });
-        hashed.await.ok()?.ok()
-    }
-
     /// Waits until every serving node has seen the changes that this node has seen in `shard`.
     pub(crate) async fn wait_until_in_force(&self, shard: ShardId) {
         let mut seen = self.dispatch.routes.seen();
@@ -201,66 +183,6 @@ fn changes(settings: &Settings, wanted: &Wanted) -> Vec<SettingChange> {
         value: value.clone(),
     });
     changes.collect()
-}
-
-/// Warns once the node serves, if its clients can do nothing at all.
-pub(crate) async fn warn_without_rules(broker: Arc<Broker>) {
-    broker.wait_until_serving().await;
-    let acl = &broker.access().acl;
-    if acl.rules().is_empty() && !acl.allows_everything() {
-        tracing::warn!(
-            "no ACL rules exist and auth.acl_default is \"deny\": clients cannot publish or \
-             subscribe until you add one with `holdfast rules add` or [[acl]]"
-        );
-    }
-}
-
-/// Creates `auth.first_user` if the cluster has no users, once in the life of the cluster.
-pub(crate) async fn create_first_user(broker: Arc<Broker>) {
-    let Some(FirstUser { name, password }) = &broker.config.auth.first_user else {
-        return;
-    };
-    while broker.serving().is_none() {
-        sleep(RETRY_DELAY).await;
-    }
-    let marker = users::first_user_setting();
-    if broker.settings().contains_key(&marker) {
-        return;
-    }
-    let hash = broker.hash_password(password.clone()).await;
-    let (Some(hash), Some(setting)) = (hash, ClusterUser::setting(name)) else {
-        tracing::error!(
-            user = name,
-            "failed to create auth.first_user: invalid name, or the password could not be hashed"
-        );
-        return;
-    };
-    let groups = Vec::new();
-    let value = ClusterUser { hash, groups }.encode();
-    let create = |settings: &Settings| {
-        let mut wanted = Wanted::new();
-        if !settings.contains_key(&marker) {
-            wanted.insert(marker.clone(), Some(Bytes::from_static(b"{}")));
-            if !ClusterUser::any(settings) {
-                wanted.insert(setting.clone(), Some(value.clone()));
-            }
-        }
-        Ok(wanted)
-    };
-    while let Err(refused) = broker.change_settings(create).await {
-        tracing::warn!(%refused, "failed to create auth.first_user; retrying");
-        sleep(RETRY_DELAY).await;
-    }
-    if ClusterUser::find(&broker.settings(), name).is_some_and(|user| user.encode() == value) {
-        tracing::info!(
-            target: audit::RELOAD_TARGET,
-            trigger = "startup", what = "auth.first_user", applied = true, user = name, "reload"
-        );
-    }
-    tracing::info!(
-        user = name,
-        "auth.first_user created, or skipped because users already exist"
-    );
 }
 
 #[cfg(test)]

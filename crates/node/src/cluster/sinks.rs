@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant, SystemTime};
 
-use codec::{ClientId, Message, Utf8};
 use parking_lot::Mutex;
 use raft_store::SinkQueue;
 
@@ -16,9 +15,9 @@ use crate::api::UnknownFields;
 use crate::api::bridges::BridgeState;
 use crate::api::sinks::{LostRows, Sink};
 use crate::base::timestamp;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::config::SinkConfig;
-use crate::delivery::stamp::{self, Stamp};
+use crate::delivery::stamp::Stamp;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::{self, losses};
 
@@ -140,37 +139,6 @@ impl Sinks {
     }
 }
 
-impl Broker {
-    /// Stamps a message that this node accepts, if it needs that. Only then is `user` called.
-    pub(crate) fn stamp(
-        &self,
-        message: &mut Message,
-        publisher: &ClientId,
-        user: impl FnOnce() -> Option<String>,
-    ) {
-        let stamp = self.stamp_of(message, publisher, user);
-        message.properties.user_properties.extend(stamp);
-    }
-
-    /// Returns the user properties that [`Self::stamp`] appends.
-    pub(crate) fn stamp_of(
-        &self,
-        message: &Message,
-        publisher: &ClientId,
-        user: impl FnOnce() -> Option<String>,
-    ) -> Vec<(Utf8, Utf8)> {
-        let is_taken = self
-            .config
-            .sinks
-            .iter()
-            .any(|it| it.matches(&message.topic));
-        if is_taken || stamp::is_stamped(message) {
-            return Stamp::new(message.qos, publisher, user().as_deref()).into_properties();
-        }
-        Vec::new()
-    }
-}
-
 /// Describes the sinks in this node's configuration.
 pub(crate) fn report(broker: &Broker) -> Vec<Sink> {
     let sinks = broker.config.sinks.iter();
@@ -211,7 +179,7 @@ fn describe(broker: &Broker, name: &str, queue: &Queue<'_>, status: Status) -> S
         is_rejecting: status.is_rejecting(now),
         lost_rows: status.lost_rows(now),
         is_removed: false,
-        node: is_owner.then_some(broker.node.0),
+        node: is_owner.then_some(broker.cluster.node.0),
         state: status.state,
         state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
         url: String::new(),

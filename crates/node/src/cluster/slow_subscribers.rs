@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft_store::CloseReason;
 
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::delivery::mailbox::Mail;
 use crate::metrics::count;
 
@@ -38,7 +38,7 @@ pub(crate) async fn relieve(broker: Arc<Broker>) {
 
 /// Closes the connections with the largest buffers until they cover the excess.
 fn close_largest(broker: &Broker) {
-    let Some(local) = broker.dispatch.incarnation() else {
+    let Some(local) = broker.cluster.dispatch.incarnation() else {
         return;
     };
     let mut held = local.registry.held_bytes();

@@ -4,19 +4,19 @@ use raft_store::ShardId;
 
 use crate::base::clock;
 use crate::base::proto::StatisticsReply;
-use crate::cluster::broker::Broker;
+use crate::cluster::Cluster;
 use crate::metrics::sums::SUMS;
 
 /// Returns the statistics of this node.
-pub(crate) fn of_this_node(broker: &Broker) -> StatisticsReply {
+pub(crate) fn of_this_node(cluster: &Cluster) -> StatisticsReply {
     let closed = SUMS.connections_closed.get();
     let opened = SUMS.connections_opened.get();
-    let transient_subscriptions = broker.dispatch.incarnation().map_or(0, |local| {
+    let transient_subscriptions = cluster.dispatch.incarnation().map_or(0, |local| {
         let (exact, wildcard, shared) = local.registry.transient_subscriptions();
         u64::try_from(exact.saturating_add(wildcard).saturating_add(shared)).unwrap_or(u64::MAX)
     });
     StatisticsReply {
-        uptime_s: clock::now().saturating_sub(broker.started).as_secs(),
+        uptime_s: clock::now().saturating_sub(cluster.started).as_secs(),
         connections: opened.saturating_sub(closed),
         connections_opened: opened,
         packets_received: SUMS.packets_received.get(),
@@ -46,11 +46,11 @@ pub(crate) struct Stored {
 }
 
 /// Sums the totals of all local replicas.
-pub(crate) fn stored(broker: &Broker) -> Stored {
+pub(crate) fn stored(cluster: &Cluster) -> Stored {
     let mut stored = Stored::default();
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
-    for shard in (0..broker.shards.count()).map(ShardId) {
-        let Some(shard) = broker.shards.shard(shard) else {
+    for shard in (0..cluster.shards.count()).map(ShardId) {
+        let Some(shard) = cluster.shards.shard(shard) else {
             continue;
         };
         let (sessions, connected, subscriptions, retained) = shard.with_machine(|machine| {

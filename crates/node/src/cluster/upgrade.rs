@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 
@@ -46,21 +46,22 @@ impl Upgrade {
 pub(crate) fn due_version(broker: &Broker) -> u32 {
     let config = &broker.config.cluster;
     let format = broker
+        .cluster
         .reports
-        .common_format(broker.peers().into_iter(), config.node_down_after);
+        .common_format(broker.cluster.peers().into_iter(), config.node_down_after);
     // A node that was just stopped may be about to be rolled back.
-    let is_failing = |peer| broker.liveness.reachability.is_failing(peer);
-    let grace = if broker.peers().into_iter().any(is_failing) {
+    let is_failing = |peer| broker.cluster.liveness.reachability.is_failing(peer);
+    let grace = if broker.cluster.peers().into_iter().any(is_failing) {
         Duration::MAX
     } else {
         config.upgrade_grace
     };
     let settled = broker.upgrade.settled(format, grace);
     // A cluster has nothing to roll back to below the release that gave it its ID.
-    let history = broker.shards.history().provenance();
+    let history = broker.cluster.shards.history().provenance();
     let first_version = history.history().map_or(0, |it| it.first_version);
     let due = settled.max(first_version.min(format));
-    if migration::may_start(broker) {
+    if migration::may_start(&broker.cluster) {
         return due.max(SERVING_VERSION_MIN);
     }
     if due < SERVING_VERSION_MIN { 0 } else { due }
@@ -69,7 +70,7 @@ pub(crate) fn due_version(broker: &Broker) -> u32 {
 /// Returns the commands that raise the version of shard 0 and commit the cluster ID with it.
 pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
     let mut commands = vec![Command::RaiseVersion { version }];
-    let zero = broker.shards.shard(ShardId::ZERO);
+    let zero = broker.cluster.shards.shard(ShardId::ZERO);
     let Some(zero) = zero else {
         return commands;
     };
@@ -77,17 +78,21 @@ pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
         let reported = |peer| {
             (
                 peer,
-                broker.reports.directory(peer).unwrap_or(DirectoryId::ANY),
+                broker
+                    .cluster
+                    .reports
+                    .directory(peer)
+                    .unwrap_or(DirectoryId::ANY),
             )
         };
-        let peers = broker.peers().into_iter().map(reported);
+        let peers = broker.cluster.peers().into_iter().map(reported);
         History {
-            directories: peers.chain([(broker.node, own)]).collect(),
+            directories: peers.chain([(broker.cluster.node, own)]).collect(),
             first_version: version,
             ..History::new(Origin::Upgrade)
         }
     };
-    let history = match broker.shards.history().provenance() {
+    let history = match broker.cluster.shards.history().provenance() {
         Provenance::Known(history) => history,
         Provenance::Pending(own) => upgraded(own),
         Provenance::Unknown => upgraded(DirectoryId::ANY),
@@ -106,10 +111,16 @@ impl Broker {
     /// because the report of a member that has just stopped is still fresh.
     async fn silent_peers(&self) -> Vec<NodeId> {
         let since = clock::now();
-        let deadline = since + 2 * self.liveness.reachability.timeout();
+        let deadline = since + 2 * self.cluster.liveness.reachability.timeout();
         loop {
-            let mut silent = self.peers();
-            silent.retain(|peer| !self.liveness.reachability.has_responded_since(*peer, since));
+            let mut silent = self.cluster.peers();
+            silent.retain(|peer| {
+                !self
+                    .cluster
+                    .liveness
+                    .reachability
+                    .has_responded_since(*peer, since)
+            });
             if silent.is_empty() || clock::now() >= deadline {
                 return silent.into_iter().collect();
             }
@@ -119,9 +130,16 @@ impl Broker {
 
     /// Returns the history of this node's cluster, or `None` until older data is migrated.
     pub(crate) fn history(&self) -> Option<History> {
-        let stored = self.shards.history().provenance().history().cloned();
+        let stored = self
+            .cluster
+            .shards
+            .history()
+            .provenance()
+            .history()
+            .cloned();
         stored.or_else(|| {
-            self.shards
+            self.cluster
+                .shards
                 .shard(ShardId::ZERO)?
                 .with_machine(History::committed)
         })
@@ -140,8 +158,12 @@ impl Broker {
         let waits_for = version(self).waits_for;
         let fresh = self.config.cluster.node_down_after;
         let runs = |peer: &NodeId| {
-            self.liveness.reachability.reaches(*peer)
-                || self.reports.common_format([*peer].into_iter(), fresh) > 0
+            self.cluster.liveness.reachability.reaches(*peer)
+                || self
+                    .cluster
+                    .reports
+                    .common_format([*peer].into_iter(), fresh)
+                    > 0
         };
         let (outdated, down): (Vec<_>, Vec<_>) = waits_for.into_iter().partition(runs);
         let down: BTreeSet<NodeId> = down.into_iter().chain(silent).collect();
@@ -154,18 +176,19 @@ impl Broker {
         let finalized = async {
             let is_raised =
                 |shard: &raft_store::Shard| shard.overview().cluster_version >= BATCH_FORMAT;
-            while !self.shards.iter().all(is_raised) {
+            while !self.cluster.shards.iter().all(is_raised) {
                 if version(self).next.is_some() {
                     // Ignore a failure: the loop retries until there is a quorum.
                     drop(
-                        self.propose_idempotent(ShardId::ZERO, &raise(self, BATCH_FORMAT))
+                        self.cluster
+                            .propose_idempotent(ShardId::ZERO, &raise(self, BATCH_FORMAT))
                             .await,
                     );
                 }
                 sleep(POLL_INTERVAL).await;
             }
-            self.shards.adopt_committed_history().await;
-            self.wait_until_in_force(ShardId::ZERO).await;
+            self.cluster.shards.adopt_committed_history().await;
+            self.cluster.wait_until_in_force(ShardId::ZERO).await;
         };
         timeout(RAISE_TIMEOUT, finalized)
             .await
@@ -195,15 +218,17 @@ impl Version {
 
 /// Returns the cluster version as known to this node.
 pub(crate) fn version(broker: &Broker) -> Version {
-    let zero = broker.shards.shard(ShardId::ZERO);
-    let active = zero.map_or(0, |zero| zero.overview().cluster_version);
+    let active = broker.cluster.version();
     let next = (active < BATCH_FORMAT).then_some(BATCH_FORMAT);
     let fresh = broker.config.cluster.node_down_after;
     let reads_next = |peer| {
-        let format = broker.reports.common_format([peer].into_iter(), fresh);
+        let format = broker
+            .cluster
+            .reports
+            .common_format([peer].into_iter(), fresh);
         next.is_none_or(|next| format >= next)
     };
-    let peers = broker.peers().into_iter();
+    let peers = broker.cluster.peers().into_iter();
     Version {
         active,
         next,

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{AnnouncementPosition, AwaitSeenReply, AwaitSeenRequest, ShardPosition};
-use crate::cluster::broker::Broker;
+use crate::cluster::Cluster;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::seen::VisibleWaiter;
@@ -43,41 +43,41 @@ impl Visibility {
     }
 
     /// Returns a client for each peer.
-    pub(crate) fn clients(&self, broker: &Broker) -> Vec<(NodeId, PeersClient<PeerChannel>)> {
-        let peers = broker.peers().into_iter();
+    pub(crate) fn clients(&self, cluster: &Cluster) -> Vec<(NodeId, PeersClient<PeerChannel>)> {
+        let peers = cluster.peers().into_iter();
         peers.map(|peer| (peer, self.clients.get(peer))).collect()
     }
 
     /// Waits until every peer that has clients has delivered the messages of the entries up to
     /// `needed`. A peer that is declared down or is catching up has no clients.
-    pub(crate) async fn everywhere(&self, broker: &Broker, needed: &Seen) {
+    pub(crate) async fn everywhere(&self, cluster: &Cluster, needed: &Seen) {
         let has_seen = |reply: &AwaitSeenReply| reply.seen || reply.idle;
-        let clients = self.clients(broker).into_iter();
+        let clients = self.clients(cluster).into_iter();
         let request = AwaitSeenRequest {
             delivered: true,
             ..to_proto(needed)
         };
         let queries =
-            clients.map(|(peer, client)| query_until(broker, peer, client, &request, has_seen));
+            clients.map(|(peer, client)| query_until(cluster, peer, client, &request, has_seen));
         join_all(queries).await;
     }
 
     /// Runs one round of queries, and returns whether the change is visible. Returns `false` if
     /// fewer than a majority have seen it, or if the membership changed and a new member may have
     /// been missed.
-    pub(crate) async fn seen(&self, broker: &Broker, needed: &Seen) -> bool {
-        let members = broker.members();
+    pub(crate) async fn seen(&self, cluster: &Cluster, needed: &Seen) -> bool {
+        let members = cluster.members();
         let counts = |node: &NodeId| members.counted().any(|counted| counted == *node);
         let mut queries: FuturesUnordered<_> = self
-            .clients(broker)
+            .clients(cluster)
             .into_iter()
-            .map(|(peer, client)| async move { (peer, query(broker, peer, client, needed).await) })
+            .map(|(peer, client)| async move { (peer, query(cluster, peer, client, needed).await) })
             .collect();
-        let mut seen = usize::from(counts(&broker.node));
-        let mut expired = broker.expired_nodes();
+        let mut seen = usize::from(counts(&cluster.node));
+        let mut expired = cluster.expired_nodes();
         let mut down = BTreeSet::new();
-        let mut lease = broker.liveness.lease.duration();
-        while seen < broker.majority() {
+        let mut lease = cluster.liveness.lease.duration();
+        while seen < cluster.majority() {
             match queries.next().await {
                 Some((peer, outcome)) => {
                     if let PeerOutcome::Seen { lease: theirs, .. } = outcome {
@@ -103,7 +103,7 @@ impl Visibility {
             () = remaining => {}
             () = sleep(lease) => {}
         }
-        broker.members().change == members.change
+        cluster.members().change == members.change
     }
 }
 
@@ -114,16 +114,16 @@ impl Visibility {
 /// without one of them. Unlike a SUBACK, this must also succeed while half of the counted nodes are
 /// down, since the next change may be the one that stops counting them. A node without an
 /// incarnation also counts: it lists what it has seen once it has one.
-pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
-    let members = broker.members();
+pub(crate) async fn members_seen(cluster: &Cluster, needed: &Seen) -> bool {
+    let members = cluster.members();
     let queries =
-        broker
+        cluster
             .visibility
-            .clients(broker)
+            .clients(cluster)
             .into_iter()
             .map(|(peer, mut client)| async move {
                 let reply = timeout(
-                    broker.liveness.lease.duration(),
+                    cluster.liveness.lease.duration(),
                     client.await_seen(to_proto(needed)),
                 )
                 .await;
@@ -133,13 +133,13 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
     let seen: BTreeSet<NodeId> = replies
         .iter()
         .map(|(peer, _)| *peer)
-        .chain([broker.node])
+        .chain([cluster.node])
         .collect();
     let counted = members.counted().collect();
-    if !blocks_leases(&seen, &counted, broker.dispatch.counted_before().as_ref()) {
+    if !blocks_leases(&seen, &counted, cluster.dispatch.counted_before().as_ref()) {
         return false;
     }
-    let expired = broker.expired_nodes();
+    let expired = cluster.expired_nodes();
     let is_over = |node: &NodeId| {
         expired.contains(node)
             && replies
@@ -154,9 +154,9 @@ pub(crate) async fn members_seen(broker: &Broker, needed: &Seen) -> bool {
         let leases = replies
             .iter()
             .map(|(_, reply)| Duration::from_millis(reply.lease_ms));
-        sleep(leases.fold(broker.liveness.lease.duration(), Duration::max)).await;
+        sleep(leases.fold(cluster.liveness.lease.duration(), Duration::max)).await;
     }
-    broker.members().change == members.change
+    cluster.members().change == members.change
 }
 
 /// Returns whether every majority of `counted`, and of the nodes counted `before`, includes a node
@@ -175,7 +175,7 @@ fn blocks_leases(
 
 /// Sends `Mail::Visible` to a connection once its change is visible.
 pub(crate) fn wait_until_seen(
-    broker: &Arc<Broker>,
+    cluster: &Arc<Cluster>,
     local: &Arc<LocalIncarnation>,
     change: Change,
     waiter: VisibleWaiter,
@@ -189,19 +189,19 @@ pub(crate) fn wait_until_seen(
         begins
     };
     if begins {
-        let (broker, ended) = (Arc::clone(broker), local.ended.clone());
+        let (cluster, ended) = (Arc::clone(cluster), local.ended.clone());
         let this = Arc::clone(local);
         local.tasks.spawn(async move {
-            let rounds = query_gathered(&broker, &this);
+            let rounds = query_gathered(&cluster, &this);
             ended.run_until_cancelled(rounds).await;
         });
     }
 }
 
 /// Runs query rounds until no change is pending.
-async fn query_gathered(broker: &Broker, local: &LocalIncarnation) {
+async fn query_gathered(cluster: &Cluster, local: &LocalIncarnation) {
     while let Some((needed, waiters)) = local.awaiting_seen.take() {
-        while !broker.visibility.seen(broker, &needed).await {
+        while !cluster.visibility.seen(cluster, &needed).await {
             // Too few nodes were up; retry with those that are up now.
             sleep(RETRY_DELAY).await;
         }
@@ -245,13 +245,13 @@ impl PeerOutcome {
 
 /// Queries one peer until it has seen the change or is declared down.
 async fn query(
-    broker: &Broker,
+    cluster: &Cluster,
     peer: NodeId,
     client: PeersClient<PeerChannel>,
     needed: &Seen,
 ) -> PeerOutcome {
     let has_seen = |reply: &AwaitSeenReply| reply.seen;
-    let Some(reply) = query_until(broker, peer, client, &to_proto(needed), has_seen).await else {
+    let Some(reply) = query_until(cluster, peer, client, &to_proto(needed), has_seen).await else {
         return PeerOutcome::Down(peer);
     };
     let nodes = reply.long_over.into_iter();
@@ -264,18 +264,18 @@ async fn query(
 
 /// Queries one peer until its reply satisfies `is_enough`. Returns `None` if it is declared down.
 async fn query_until(
-    broker: &Broker,
+    cluster: &Cluster,
     peer: NodeId,
     mut client: PeersClient<PeerChannel>,
     request: &AwaitSeenRequest,
     is_enough: impl Fn(&AwaitSeenReply) -> bool,
 ) -> Option<AwaitSeenReply> {
     loop {
-        if !broker.live_nodes().contains_key(&peer) {
+        if !cluster.live_nodes().contains_key(&peer) {
             return None;
         }
         let call = client.await_seen(request.clone());
-        match timeout(broker.liveness.lease.duration(), call).await {
+        match timeout(cluster.liveness.lease.duration(), call).await {
             Ok(Ok(reply)) if is_enough(reply.get_ref()) => return Some(reply.into_inner()),
             Ok(Ok(_)) => {}
             Ok(Err(_)) | Err(_) => sleep(RETRY_DELAY).await,

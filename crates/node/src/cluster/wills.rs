@@ -9,22 +9,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::{Qos, Timestamp, TopicFilter};
-use raft_store::{
-    Command, DueWill, Epoch, Incarnation, NodeId, OutboxTarget, Response, ShardId, model::command,
-};
+use codec::{Qos, Timestamp};
+use raft_store::model::command;
+use raft_store::{Command, DueWill, Epoch, Response, ShardId};
 use tokio::time::{sleep, timeout_at};
 
 use crate::access::will_author::{self, WillDenied};
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::{overload, presence};
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::delivery::outbox_targets::{incarnations, shared_targets};
 use crate::delivery::routes::Routes;
-use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
+use crate::delivery::shared_choice::GroupTarget;
 use crate::metrics::causes::LossCause;
-use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
+use crate::metrics::count::{self};
 
 /// Interval at which a leader checks for wills whose delay has expired. Wills without a delay are
 /// handled immediately.
@@ -62,7 +62,7 @@ impl Retention {
 
 /// Publishes the due wills of a shard while this node leads it. Runs until the node stops.
 pub(crate) async fn publish_due(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.shards.shard(shard) else {
+    let Some(replica) = broker.cluster.shards.shard(shard) else {
         return;
     };
     let mut changes = replica.wills_watch();
@@ -77,10 +77,10 @@ pub(crate) async fn publish_due(broker: Arc<Broker>, shard: ShardId) {
 
 /// Publishes one batch. Returns whether more wills may be due immediately.
 async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
-    let Some(replica) = broker.shards.shard(shard) else {
+    let Some(replica) = broker.cluster.shards.shard(shard) else {
         return false;
     };
-    if !replica.is_leader() || broker.serving().is_none() {
+    if !replica.is_leader() || broker.cluster.serving().is_none() {
         return false;
     }
     let now = replica.leader_time();
@@ -92,7 +92,10 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
     if is_late {
         // Advance shard time first: a CONNECT in flight may still cancel the will, in which case it
         // must not be stored.
-        let proposed = broker.propose_idempotent(shard, &[Command::Barrier]).await;
+        let proposed = broker
+            .cluster
+            .propose_idempotent(shard, &[Command::Barrier])
+            .await;
         return proposed.is_ok();
     }
     if due.is_empty() {
@@ -100,14 +103,14 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
     }
     // Check the lease again, so that the policy has every change that was complete when the wills
     // became due.
-    if broker.serving().is_none() {
+    if broker.cluster.serving().is_none() {
         return false;
     }
     let (is_full, count) = (due.len() == BATCH_MAX, due.len());
     let (due, denied) = authorize(broker, due);
     let stored = store_retained(broker, &due).await;
     // Match under the lease, so that the table has every acknowledged subscription (G5).
-    let Some(local) = broker.serving() else {
+    let Some(local) = broker.cluster.serving() else {
         return false;
     };
     let discarded = denied.iter().map(|(will, _)| discard_will(will));
@@ -132,7 +135,7 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         retention.apply_to(&mut publish, skips_queues);
         commands.push(Command::PublishWill(publish));
     }
-    match broker.propose_idempotent(shard, &commands).await {
+    match broker.cluster.propose_idempotent(shard, &commands).await {
         Ok(responses) => {
             let claimed = Response::Claimed { claimed: true };
             losses.retain(|(at, ..)| responses.get(*at) == Some(&claimed));
@@ -165,7 +168,7 @@ fn remove_queues(routes: &mut Routes, qos: Qos) -> bool {
 
 /// Splits wills into those that are still authorized, and those that are not.
 fn authorize(broker: &Broker, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, WillDenied)>) {
-    let policy = broker.access();
+    let policy = broker.cluster.access();
     let check = broker.will_check(&policy);
     let (mut allowed, mut denied) = (Vec::new(), Vec::new());
     for will in due {
@@ -208,14 +211,14 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Ret
             stored.insert(will.epoch, Retention::None);
             continue;
         }
-        if broker.logs_messages() {
+        if broker.cluster.logs_messages() {
             stored.insert(
                 will.epoch,
-                Retention::Logged(broker.logging(&will.message.topic)),
+                Retention::Logged(broker.cluster.logging(&will.message.topic)),
             );
             continue;
         }
-        let shard = broker.shard_of_topic(&will.message.topic);
+        let shard = broker.cluster.shard_of_topic(&will.message.topic);
         by_shard.entry(shard).or_default().push(will);
     }
     for (shard, wills) in by_shard {
@@ -225,12 +228,12 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Ret
                 Command::SetRetained(command::SetRetained {
                     client_id: will.client_id.clone(),
                     epoch: None,
-                    message: broker.to_retain(&will.message),
-                    limits: broker.retained_limits(),
+                    message: broker.cluster.to_retain(&will.message),
+                    limits: broker.cluster.retained_limits(),
                 })
             })
             .collect();
-        let responses = match broker.propose_idempotent(shard, &commands).await {
+        let responses = match broker.cluster.propose_idempotent(shard, &commands).await {
             Ok(responses) => responses,
             Err(error) => {
                 tracing::debug!(%shard, %error, "failed to store retained wills; retrying");
@@ -284,59 +287,8 @@ fn publish_will(
             shared: shared_targets(local, routes.shared, qos),
         },
         payload: event.map(|event| presence::payload(&will.message.payload, event, now)),
-        stamp: broker.stamp_of(&will.message, &will.client_id, || {
+        stamp: broker.cluster.stamp_of(&will.message, &will.client_id, || {
             will_author::user_of(will)
         }),
     }
-}
-
-/// Returns the incarnations of `nodes` to which live messages are sent.
-pub(crate) fn incarnations(
-    local: &LocalIncarnation,
-    nodes: &[NodeId],
-) -> Vec<(NodeId, Incarnation)> {
-    nodes
-        .iter()
-        .filter_map(|node| Some((*node, local.incarnation_of(*node)?)))
-        .collect()
-}
-
-/// Returns the outbox target for each matching shared subscription.
-pub(crate) fn shared_targets(
-    local: &LocalIncarnation,
-    routes: Vec<SharedRoute>,
-    qos: Qos,
-) -> Vec<(TopicFilter, OutboxTarget)> {
-    routes
-        .into_iter()
-        .filter_map(|SharedRoute { filter, place }| {
-            let target = outbox_target(local, &filter, qos, place?);
-            Some((TopicFilter::clone(&filter), target))
-        })
-        .collect()
-}
-
-/// Returns the outbox target for `place`. A node without an incarnation has no group members, so
-/// the next candidate is tried. If there is none, the shard's leader assigns the item later.
-fn outbox_target(
-    local: &LocalIncarnation,
-    filter: &TopicFilter,
-    qos: Qos,
-    place: GroupTarget,
-) -> OutboxTarget {
-    let mut tried = Vec::new();
-    let mut next = Some(place);
-    while let Some(place) = next {
-        match place {
-            GroupTarget::Shard(shard) => return OutboxTarget::Shard(shard),
-            GroupTarget::Node(node) => {
-                if let Some(incarnation) = local.incarnation_of(node) {
-                    return OutboxTarget::Node(node, incarnation);
-                }
-            }
-        }
-        tried.push(place);
-        next = local.routes.pick_group_target(filter, qos, &tried, None);
-    }
-    OutboxTarget::Unplaced
 }

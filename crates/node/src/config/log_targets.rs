@@ -117,6 +117,7 @@ const KEPT: &[(&str, &str)] = &[
         "raft_store::transport::security::refusals",
         "raft_store::security::refusals",
     ),
+    ("node::cluster::first_user", "node::cluster::settings"),
 ];
 
 /// Returns the log target of a module.

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use codec::{ClientId, Connect, Message, MessageProperties, ProtocolVersion, Will};
 
-use crate::access::AccessPolicy;
-use crate::access::Principal;
 use crate::access::acl::Rights;
 use crate::access::refused::Refused;
-use crate::access::reserved;
-use crate::cluster::broker::Broker;
+use crate::access::{AccessPolicy, Principal, reserved};
+use crate::broker::Broker;
 use crate::connection::login::{self, LoginMethod};
 use crate::delivery::backlog::LiveLimits;
 use crate::metrics::causes::{CloseCause, RejectCause};
@@ -38,7 +36,7 @@ impl Admitted {
     ) -> Result<(), Refused> {
         // A sink may have replaced the client's session during the login.
         check_client_id(broker, connect, origin)?;
-        let policy = broker.access();
+        let policy = broker.cluster.access();
         let method = login::method(&policy, connect, origin)?;
         let client_id = connect.client_id.as_str();
         match self
@@ -76,7 +74,10 @@ pub(super) fn check_client_id(
     }
     if reserved::is_for_sinks(client_id)
         && let Ok(client_id) = ClientId::new(client_id)
-        && let Some(shard) = broker.shards.shard(broker.shard_of(&client_id))
+        && let Some(shard) = broker
+            .cluster
+            .shards
+            .shard(broker.cluster.shard_of(&client_id))
         && shard.with_machine(|it| {
             it.hosted_subscription_count(&client_id).is_some()
                 && it.sink_queue(&client_id).is_none()
@@ -102,7 +103,7 @@ pub(super) fn check_client_id_length(
         return Ok(());
     }
     let client_id = ClientId::new(connect.client_id.as_str());
-    if client_id.is_ok_and(|client_id| broker.is_hosted(&client_id)) {
+    if client_id.is_ok_and(|client_id| broker.cluster.is_hosted(&client_id)) {
         return Ok(());
     }
     Err(Refused::of(RejectCause::ClientIdLength))
@@ -154,7 +155,7 @@ pub(super) fn keep_alive(connect: &Connect, max: Option<u16>) -> u16 {
 
 /// Returns the mailbox limits for live messages, which equal those of a session's queue.
 pub(super) fn live_limits(broker: &Broker) -> LiveLimits {
-    let limits = broker.limits();
+    let limits = broker.cluster.limits();
     LiveLimits {
         messages_max: usize::try_from(limits.queue_max_messages)
             .unwrap_or(usize::MAX)

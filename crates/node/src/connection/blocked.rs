@@ -206,7 +206,7 @@ impl Connection {
                 is_forwarding: self.publishes.has_upto(newest.tag),
             }),
             waiting_message: match self.routing.awaited_receipt() {
-                Some(_) if !self.broker.liveness.lease.is_held() => Some(Blocked::Lease),
+                Some(_) if !self.broker.cluster.liveness.lease.is_held() => Some(Blocked::Lease),
                 Some((peer, sent)) => Some(Blocked::Receipt(peer, sent)),
                 None if self.routing.waiting.is_some() => Some(Blocked::Retained),
                 None => None,
@@ -221,7 +221,7 @@ impl Connection {
             full_for_all,
             full_for_publish,
             is_outbox_full: self.broker.is_outbox_full(),
-            has_no_lease: !self.broker.liveness.lease.is_held(),
+            has_no_lease: !self.broker.cluster.liveness.lease.is_held(),
         };
         let blocked = intake::decide(self.wire.peek(), &state);
         // Only the attempt to delay a newer connection shows whether one has arrived.

@@ -161,7 +161,7 @@ impl Connection {
 
     fn stall_or_close(&mut self, resource: Resource) -> Result<(), End> {
         let client_id = &self.client.client_id;
-        let shard = self.broker.shards.shard(self.client.shard);
+        let shard = self.broker.cluster.shards.shard(self.client.shard);
         let has_backlog =
             shard.is_some_and(|shard| shard.with_machine(|machine| machine.has_backlog(client_id)));
         if has_backlog && let SessionStore::Hosted(hosted) = &mut self.session_store {

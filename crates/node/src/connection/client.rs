@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use codec::{ClientId, ProtocolVersion, Publish, TopicName, Will};
-use raft_store::{Command, Epoch, Holder, ShardId, model::command};
+use raft_store::model::command;
+use raft_store::{Command, Epoch, Holder, ShardId};
 use tokio::sync::watch;
 
-use crate::access::AccessPolicy;
-use crate::access::Principal;
 use crate::access::acl::{EarlierRights, Rights};
+use crate::access::{AccessPolicy, Principal};
 use crate::api::activity::RefusedAction;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::config::Actions;
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::Identity;
@@ -115,7 +115,7 @@ impl Client {
     /// Records the connection as closed. All of its commands and messages must have received a
     /// response.
     pub(super) fn record_closed(&self, broker: &Broker, local: &LocalIncarnation, end: &End) {
-        debug_assert_eq!(self.shard, broker.shard_of(&self.client_id));
+        debug_assert_eq!(self.shard, broker.cluster.shard_of(&self.client_id));
         let (session_expiry_interval_s, ending) = end.of_session();
         let command = Command::Disconnect(command::Disconnect {
             client_id: self.client_id.clone(),

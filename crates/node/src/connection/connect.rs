@@ -5,16 +5,16 @@ mod load;
 use std::sync::Arc;
 
 use codec::{ClientId, Connect, Decoder, Limits, Packet};
-use raft_store::{Command, Ending, Epoch, Holder, Refusal, Response, ShardId, model::command};
+use raft_store::model::command;
+use raft_store::{Command, Ending, Epoch, Holder, Refusal, Response, ShardId};
 use session::sender::Sender;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::access::acl::Rights;
 use crate::access::refused::Refused;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::epochs::newest_epoch;
-use crate::connection::Connection;
 use crate::connection::admission::{
     Admitted, check_client_id, check_client_id_length, check_will, live_limits, without_content,
 };
@@ -22,14 +22,12 @@ use crate::connection::client::Client;
 use crate::connection::connect_wait::{Arrival, OVERTAKEN, UNAVAILABLE};
 use crate::connection::end::End;
 use crate::connection::enhanced_auth::Failure;
-use crate::connection::former_wills;
 use crate::connection::login::{self, Login};
 use crate::connection::negotiated::{Negotiated, assigned_client_id};
-use crate::connection::reason_string;
 use crate::connection::refusal::{refuse, refuse_malformed, timed_out};
 use crate::connection::session_store::{HostedSession, SessionStore};
-use crate::connection::takeover;
 use crate::connection::wire::Wire;
+use crate::connection::{Connection, former_wills, reason_string, takeover};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::registry::Service;
@@ -184,7 +182,7 @@ impl Request {
             packet_bytes_max: negotiated.packet_bytes_max,
             topic_alias_maximum: connect.topic_alias_maximum.unwrap_or(0),
             principal: admitted.principal,
-            access: broker.dispatch.access.subscribe(),
+            access: broker.cluster.dispatch.access.subscribe(),
             earlier_rights: None,
             filters_deliveries: false,
             reauthentication: None,
@@ -193,7 +191,7 @@ impl Request {
             will: connect.will.as_ref().map(without_content).map(Arc::new),
             identity: negotiated.identity(),
             wants_reasons: reason_string::wants_reasons(connect),
-            shard: broker.shard_of(&negotiated.client_id),
+            shard: broker.cluster.shard_of(&negotiated.client_id),
             holder,
             epoch,
         }
@@ -234,7 +232,7 @@ async fn open(
         local.registry.close(connection);
         return refuse(wire, connect, &origin, refused).await;
     }
-    let shard = broker.shard_of(&negotiated.client_id);
+    let shard = broker.cluster.shard_of(&negotiated.client_id);
     let discarded = load::discarded(&broker, connect, &negotiated.client_id);
     let command = negotiated.connect_command(&broker, connect, holder, &admitted, &origin);
     let (response, receiver) = propose(&broker, &local, arrival, &mut wire, command).await;
@@ -277,8 +275,8 @@ async fn propose(
     wire: &mut Wire,
     mut connect: command::Connect,
 ) -> (Option<Response>, oneshot::Receiver<Response>) {
-    let shard = broker.shard_of(&connect.client_id);
-    connect.newest_known = Some(newest_epoch(broker.shards.shard(shard)));
+    let shard = broker.cluster.shard_of(&connect.client_id);
+    connect.newest_known = Some(newest_epoch(broker.cluster.shards.shard(shard)));
     loop {
         let (sender, mut receiver) = oneshot::channel();
         local.propose(
@@ -331,7 +329,7 @@ struct Opened {
 
 impl Opened {
     fn service(&self, broker: &Broker, client: &Client) -> Service {
-        let shard = broker.shards.shard(client.shard);
+        let shard = broker.cluster.shards.shard(client.shard);
         if !self.hosted {
             Service::Transient
         } else if shard

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::access::AccessPolicy;
 use crate::access::refused::Refused;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::epochs::newest_epoch;
 use crate::connection::connect::wait_for_slot;
 use crate::connection::wire::Wire;
@@ -66,13 +66,13 @@ impl Arrival {
         accepted: std::time::Instant,
         deadline: Instant,
     ) -> Self {
-        let shard = ShardId::of_client(connect.client_id.as_str(), broker.shards.count());
-        let newest = broker.epochs.before(accepted, shard);
+        let shard = ShardId::of_client(connect.client_id.as_str(), broker.cluster.shards.count());
+        let newest = broker.cluster.epochs.before(accepted, shard);
         Self {
             deadline,
             accepted,
             is_old: newest.is_some(),
-            newest: newest.unwrap_or_else(|| newest_epoch(broker.shards.shard(shard))),
+            newest: newest.unwrap_or_else(|| newest_epoch(broker.cluster.shards.shard(shard))),
             ticket: None,
         }
     }
@@ -88,7 +88,7 @@ impl Arrival {
         user: Option<&str>,
     ) -> Result<Arc<AccessPolicy>, Refused> {
         self.served(broker).await?;
-        let mut access = broker.dispatch.access.subscribe();
+        let mut access = broker.cluster.dispatch.access.subscribe();
         let is_ready =
             |policy: &Arc<AccessPolicy>| !user.is_some_and(|user| policy.is_about_to_create(user));
         match timeout_at(self.deadline, access.wait_for(is_ready)).await {
@@ -134,14 +134,14 @@ impl Arrival {
     /// # Errors
     /// The deadline has passed, or the node is not expected to serve soon.
     async fn served(&self, broker: &Broker) -> Result<Arc<LocalIncarnation>, Refused> {
-        let mut lease = broker.liveness.lease.watch();
+        let mut lease = broker.cluster.liveness.lease.watch();
         loop {
-            if let Some(local) = broker.serving() {
+            if let Some(local) = broker.cluster.serving() {
                 return Ok(local);
             }
             broker.drain.admit()?;
             let now = Instant::now();
-            if now >= self.deadline || !broker.liveness.lease.is_expected() {
+            if now >= self.deadline || !broker.cluster.liveness.lease.is_expected() {
                 return Err(UNAVAILABLE);
             }
             let until = self.deadline.min(now + POLL_INTERVAL);
@@ -165,7 +165,11 @@ impl Arrival {
         if !catch_up_replica(broker, local, client_id).await {
             return true;
         }
-        let Some(shard) = broker.shards.shard(broker.shard_of(client_id)) else {
+        let Some(shard) = broker
+            .cluster
+            .shards
+            .shard(broker.cluster.shard_of(client_id))
+        else {
             return false;
         };
         // The barrier has set the replica's clock, and got its time after it was proposed.
@@ -201,7 +205,7 @@ impl Arrival {
 /// timeout.
 async fn catch_up_replica(broker: &Broker, local: &LocalIncarnation, client_id: &ClientId) -> bool {
     let (sender, receiver) = oneshot::channel();
-    let shard = broker.shard_of(client_id);
+    let shard = broker.cluster.shard_of(client_id);
     local.propose(shard, &Command::Barrier, CommandWaiter::Task(sender));
     let result = timeout(broker.config.mqtt.connect_timeout, receiver);
     let result = local.ended.run_until_cancelled(result).await;

@@ -105,7 +105,7 @@ impl Connection {
             && match &self.session_store {
                 SessionStore::Transient(session) => session.inflight_len() == 0,
                 SessionStore::Hosted(_) => {
-                    let shard = self.broker.shards.shard(self.client.shard);
+                    let shard = self.broker.cluster.shards.shard(self.client.shard);
                     let oldest = shard.and_then(|shard| {
                         shard.with_machine(|machine| {
                             machine.oldest_in_flight(&self.client.client_id)

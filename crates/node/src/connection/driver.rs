@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::blocked::{BlockedGauge, Gate, Reading};
 use crate::connection::client::Client;
 use crate::connection::end::End;

@@ -100,7 +100,7 @@ impl Connection {
         }
         let local = Arc::clone(&self.local);
         let until = Instant::now() + FINAL_ACKS_TIMEOUT;
-        while self.broker.liveness.lease.is_held() && !self.wire.is_unwritable {
+        while self.broker.cluster.liveness.lease.is_held() && !self.wire.is_unwritable {
             // No further page is read.
             self.retained.set_wait(ReadWait::Backlog);
             self.acknowledge_unsubscribes();
@@ -115,7 +115,7 @@ impl Connection {
             let arrived = timeout_at(until, self.mailbox.arrived());
             let arrived = local.ended.run_until_cancelled(arrived).await;
             let may_continue =
-                matches!(arrived, Some(Ok(()))) && self.broker.liveness.lease.is_held();
+                matches!(arrived, Some(Ok(()))) && self.broker.cluster.liveness.lease.is_held();
             if !may_continue || self.take_responses().is_err() {
                 return;
             }

@@ -5,7 +5,7 @@ use raft_store::{CloseReason, Ending};
 
 use crate::api::activity::RefusedAction;
 use crate::api::events::Event;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::metrics::causes::CloseCause;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::access::policy::AccessPolicy;
 use crate::access::refused::Refused;
 use crate::access::scram::{self, Exchange, ScramStep};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::reason_string::Recipient;
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::access::acl::Withholding;
 use crate::base::clock;
 use crate::base::thresholds::Threshold;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::retained::RetainedReads;
@@ -121,7 +121,7 @@ impl Facts for ConnectionFacts<'_> {
 
     fn may_look_ahead(&self) -> bool {
         let connection = self.client.holder.connection;
-        self.broker.limits().lookahead && !self.local.registry.is_member(connection)
+        self.broker.cluster.limits().lookahead && !self.local.registry.is_member(connection)
     }
 
     fn is_lending(&self) -> bool {
@@ -178,14 +178,15 @@ impl Facts for ConnectionFacts<'_> {
     }
 
     fn shard_of(&self, topic: &TopicName) -> u16 {
-        self.broker.shard_of_topic(topic).0
+        self.broker.cluster.shard_of_topic(topic).0
     }
 
     fn stored_version(&self, topic: &TopicName) -> Option<u64> {
         let shard = self
             .broker
+            .cluster
             .shards
-            .shard(self.broker.shard_of_topic(topic))?;
+            .shard(self.broker.cluster.shard_of_topic(topic))?;
         shard.with_machine(|machine| machine.retained_version(topic))
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::client::Client;
 use crate::connection::takeover::follow_logged_messages;
 use crate::delivery::former_wills::FormerWillsDelivered;
@@ -29,7 +29,7 @@ pub(super) async fn before_connack(
     mailbox: &Mailbox,
 ) -> Option<FormerWillsDelivered> {
     let wills = local.former_wills.wait(
-        &broker.shards,
+        &broker.cluster.shards,
         client.shard,
         &client.client_id,
         client.epoch,

@@ -69,7 +69,7 @@ impl Connection {
     pub(super) fn take_mail(&mut self) -> Result<(), End> {
         self.collect_mail();
         // Check the lease and the policy afterward, so that they are newer than the mail.
-        if !self.broker.liveness.lease.is_held() {
+        if !self.broker.cluster.liveness.lease.is_held() {
             for piece in self
                 .inbox
                 .mail
@@ -289,7 +289,7 @@ impl Connection {
             Mail::Loan(lent) => self.on_loan(&lent.0, &lent.1),
             Mail::Shared { tag, outcome } => self
                 .publishes
-                .shared(tag, outcome, self.broker.reports_full_queues())
+                .shared(tag, outcome, self.broker.cluster.reports_full_queues())
                 .or_else(|refusal| self.on_refused(refusal)),
             Mail::Close(reason) => Err(End::by(reason)),
         }

@@ -6,13 +6,13 @@ use codec::{Message, PacketId, Qos};
 use raft_store::model::command::{self, Logging, Targets};
 use raft_store::{Command, ShardId};
 
-use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::pending::{PendingPublish, in_flight_bytes};
 use crate::connection::route_choice::Route;
 use crate::connection::routing::Accepted;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::Destination;
+use crate::delivery::outbox_targets;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::SharedRoute;
 use crate::metrics::causes::LossCause;
@@ -26,15 +26,18 @@ impl Connection {
             ..
         } = accepted;
         self.parked.newest = None;
-        let (qos, logging) = (message.qos, self.broker.logging(&message.topic));
+        let (qos, logging) = (message.qos, self.broker.cluster.logging(&message.topic));
         // Neither a group nor the publisher's shard learns in time that the topic's shard rejects a message.
         if (route == Route::Relay || !routes.shared.is_empty())
-            && self.broker.exceeds_retained_limits(&message, logging)
+            && self
+                .broker
+                .cluster
+                .exceeds_retained_limits(&message, logging)
         {
             return self.reject_message(packet_id, qos, &message.topic, LossCause::RetainedFull);
         }
         let (tag, bytes) = (self.tag(), in_flight_bytes(&message, &routes));
-        let shard = self.broker.shard_of_topic(&message.topic);
+        let shard = self.broker.cluster.shard_of_topic(&message.topic);
         let matched = self.has_unreported_match(&message, &routes, shard);
         let mut awaited = 1 + u32::from(self.routing.choice.is_forwarded(qos));
         self.routing.choice.begin(tag, &message, route, 1);
@@ -93,7 +96,7 @@ impl Connection {
             message,
             retained_version: None,
             targets: Targets {
-                shared: wills::shared_targets(&self.local, groups, Qos::ExactlyOnce),
+                shared: outbox_targets::shared_targets(&self.local, groups, Qos::ExactlyOnce),
                 ..Targets::default()
             },
             logging: Some(logging),

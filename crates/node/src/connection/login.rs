@@ -18,14 +18,13 @@ use codec::{Connect, Utf8};
 use tokio::time::Instant;
 
 use crate::access::http_auth::{LoginService, Rejection};
-use crate::access::jwt;
 use crate::access::policy::AccessPolicy;
 use crate::access::principal::{Evidence, Principal};
 use crate::access::refused::Refused;
-use crate::access::scram;
 use crate::access::throttle::Device;
+use crate::access::{jwt, scram};
 use crate::base::warning_limit::WarningLimit;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::enhanced_auth::{self, Failure, Proof};
 use crate::connection::wire::Wire;
 use crate::metrics::causes::RejectCause;

@@ -238,12 +238,12 @@ impl Connection {
         );
         let waiter = (Arc::clone(&self.mailbox), tag);
         self.local.spawn_until_ended(async move {
-            let zero = broker.shards.shard(ShardId::ZERO);
+            let zero = broker.cluster.shards.shard(ShardId::ZERO);
             let is_taken = || {
                 zero.is_some_and(|zero| zero.with_machine(|it| it.reports_taken(source) >= last))
             };
             local.routes.until(is_taken).await;
-            wait_until_seen(&broker, &local, change, waiter);
+            wait_until_seen(&broker.cluster, &local, change, waiter);
         });
     }
 
@@ -255,7 +255,7 @@ impl Connection {
             .and_then(|it| it.subscriptions.get(&*loan.group));
         let subscription = subscription.filter(|_| self.free_for_loans() > 0);
         let copy = subscription.and_then(|it| Some((loan.delivery(it), self.lent_message(body)?)));
-        let zero = self.broker.shards.shard(ShardId::ZERO);
+        let zero = self.broker.cluster.shards.shard(ShardId::ZERO);
         if copy.is_none() && zero.is_some_and(Shard::has_failed_tables) {
             // A refusal would let later jobs with the same key pass the unreadable one.
             return Err(End::closed(CloseCause::NodeDown));
@@ -299,7 +299,7 @@ impl Connection {
 
     /// Returns the message of a loan, with its expiry time on this node's clock.
     fn lent_message(&self, body: &Body) -> Option<Arc<StoredMessage>> {
-        let zero = self.broker.shards.shard(ShardId::ZERO)?;
+        let zero = self.broker.cluster.shards.shard(ShardId::ZERO)?;
         let stored = match body {
             Body::Here(stored) => Arc::clone(stored),
             Body::Stored(reference) => zero.message(reference.id)?,

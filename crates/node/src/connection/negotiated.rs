@@ -14,7 +14,7 @@ use crate::access::refused::Refused;
 use crate::access::sys_topics;
 use crate::access::will_author::WillAuthor;
 use crate::base::clock;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::presence;
 use crate::config::QueueStorage;
 use crate::connection::admission::{Admitted, keep_alive};
@@ -83,7 +83,7 @@ impl Negotiated {
             keep_alive_s: keep_alive(connect, config.mqtt.keep_alive_max_s),
             receive_maximum: connect.receive_maximum.map_or(u16::MAX, NonZeroU16::get),
             packet_bytes_max: reason_string::packet_bytes_max(connect),
-            limits: broker.limits().of_session(
+            limits: broker.cluster.limits().of_session(
                 QueueStorage::Memory,
                 config.mqtt.receive_maximum,
                 v5,
@@ -167,7 +167,7 @@ impl Negotiated {
         origin: &Origin,
     ) -> raft_store::Connect {
         let author = |will| WillAuthor::new(&admitted.principal, origin, &admitted.policy, will);
-        let limits = broker.limits().of_session(
+        let limits = broker.cluster.limits().of_session(
             QueueStorage::Disk,
             broker.config.mqtt.receive_maximum,
             connect.version == ProtocolVersion::V5,
@@ -183,7 +183,7 @@ impl Negotiated {
             user: admitted.principal.user(),
             address: origin.address,
             listener: &origin.listener,
-            node: broker.node.0,
+            node: broker.cluster.node.0,
         };
         raft_store::Connect {
             client_id: self.client_id.clone(),

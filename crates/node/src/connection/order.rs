@@ -30,7 +30,7 @@ impl Connection {
     /// the shard will ever accept.
     pub(super) fn has_earlier_messages(&mut self) -> bool {
         if !matches!(self.gate.earlier_messages, EarlierMessages::Arrived)
-            && let Some(shard) = self.broker.shards.shard(self.client.shard)
+            && let Some(shard) = self.broker.cluster.shards.shard(self.client.shard)
             && let Some(changed) = shard.with_machine(|machine| self.progress(machine))
         {
             self.gate.earlier_messages = changed;

@@ -360,7 +360,7 @@ impl Connection {
     /// Handles the end of the steps that delivered a message in one shard.
     pub(super) fn on_fanned_out(&mut self, tag: u64, rejected: bool) {
         self.routing.choice.committed(tag);
-        let report = self.broker.reports_full_queues();
+        let report = self.broker.cluster.reports_full_queues();
         if let Some(publish) = self.publishes.find(tag) {
             let stored = || "delivered to its sessions in steps".to_owned();
             trace::stored(self.client.client_id.as_str(), publish.packet_id, stored);

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use codec::{Message, PacketId, ProtocolVersion, Publish, Qos, ReasonCode, TopicName};
-use raft_store::{Command, NodeId, Response, ShardId, encode_message, model::command};
+use raft_store::model::command;
+use raft_store::{Command, NodeId, Response, ShardId, encode_message};
 use session::{Input, Output};
 
 use crate::base::clock;
 use crate::cluster::overload::is_stored;
-use crate::cluster::wills;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::pending::{PendingPublish, in_flight_bytes};
@@ -17,14 +17,14 @@ use crate::connection::routing::Accepted;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::Destination;
 use crate::delivery::newest::Key;
+use crate::delivery::outbox_targets;
 use crate::delivery::registry::{Delivered, LiveMessage, Source};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared::{SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::LossCause;
-use crate::metrics::count;
-use crate::metrics::rates;
+use crate::metrics::{count, rates};
 use crate::trace;
 
 impl Connection {
@@ -72,6 +72,7 @@ impl Connection {
                 .map(|it| it.as_str().to_owned())
         };
         self.broker
+            .cluster
             .stamp(&mut message, &self.client.client_id, user);
         // Routing advances the rotation of a shared subscription, so the result is reused.
         let mut routes = None;
@@ -79,7 +80,7 @@ impl Connection {
         if let Err(resource) = self.broker.admit_message(&message, is_queued) {
             return self.reject_for_shortage(packet_id, &message, resource);
         }
-        if message.retain && !self.broker.logs_messages() {
+        if message.retain && !self.broker.cluster.logs_messages() {
             self.set_retained(packet_id, message);
         } else {
             let routes = routes.unwrap_or_else(|| self.route(&message));
@@ -104,7 +105,7 @@ impl Connection {
     }
 
     fn route(&self, message: &Message) -> Routes {
-        let routes = &self.broker.dispatch.routes;
+        let routes = &self.broker.cluster.dispatch.routes;
         routes.route(&self.client.client_id, message)
     }
 
@@ -260,7 +261,7 @@ impl Connection {
         let mut here = Delivered::default();
         let (topic, mut encoded) = (&message.topic, None);
         for node in nodes {
-            if *node == self.broker.node {
+            if *node == self.broker.cluster.node {
                 here = self.deliver_here(message, tag, retained_version);
                 continue;
             }
@@ -320,7 +321,7 @@ impl Connection {
         });
         let delivered = registry.deliver(&self.client.client_id, &live_message, source);
         if delivered.is_held {
-            self.wait_if_full(Destination::Subscribers(self.broker.node));
+            self.wait_if_full(Destination::Subscribers(self.broker.cluster.node));
         }
         delivered
     }
@@ -339,8 +340,8 @@ impl Connection {
         }
         let (tag, bytes) = (self.tag(), in_flight_bytes(&message, &routes));
         self.routing.choice.begin(tag, &message, Route::Direct, 1);
-        let nodes = wills::incarnations(&self.local, &routes.nodes);
-        let shared = wills::shared_targets(&self.local, routes.shared, Qos::ExactlyOnce);
+        let nodes = outbox_targets::incarnations(&self.local, &routes.nodes);
+        let shared = outbox_targets::shared_targets(&self.local, routes.shared, Qos::ExactlyOnce);
         let matched = !routes.shards.is_empty() || !nodes.is_empty() || !shared.is_empty();
         for node in routes.nodes {
             self.wait_if_full(Destination::Subscribers(node));
@@ -414,7 +415,7 @@ impl Connection {
         match response {
             Response::Published { matched, rejected } => {
                 self.routing.choice.committed(tag);
-                let report = self.broker.reports_full_queues();
+                let report = self.broker.cluster.reports_full_queues();
                 if let Some(publish) = self.publishes.find(tag) {
                     let stored = || format!("log entry {index}, matched sessions: {matched}");
                     trace::stored(client_id, publish.packet_id, stored);

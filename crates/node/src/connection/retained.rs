@@ -140,13 +140,14 @@ impl Connection {
             shard.with_machine(raft_store::Machine::newest_retained_version)
         };
         let known: BTreeMap<ShardId, u64> = broker
+            .cluster
             .shards
             .iter()
             .map(|shard| (shard.id(), newest(shard)))
             .collect();
         let retained = &mut self.retained;
         retained.live_versions.retain(|topic, (version, _)| {
-            let shard = broker.shard_of_topic(topic);
+            let shard = broker.cluster.shard_of_topic(topic);
             known.get(&shard).is_none_or(|known| known < version)
         });
         retained.live_versions_max = retained.live_versions.len().saturating_mul(2);
@@ -159,7 +160,7 @@ impl Connection {
         let mut shards = BTreeSet::new();
         for wanted in self.retained.filters_of(tag) {
             match wanted.only_topic() {
-                Some(topic) => drop(shards.insert(self.broker.shard_of_topic(&topic))),
+                Some(topic) => drop(shards.insert(self.broker.cluster.shard_of_topic(&topic))),
                 None => shards.extend(self.local.shards()),
             }
         }
@@ -167,7 +168,7 @@ impl Connection {
             .into_iter()
             .map(|shard| (self.tag(), shard))
             .collect();
-        let shard_count = usize::from(self.broker.shards.count());
+        let shard_count = usize::from(self.broker.cluster.shards.count());
         self.retained
             .await_barriers(tag, &barriers, shard_count, self.read_deadline());
         for (barrier, shard) in &barriers {
@@ -219,7 +220,7 @@ impl Connection {
     /// reads or a backlog, and live messages need not wait for that.
     fn skip_filters_without_messages(&mut self, turn: Turn) {
         while self.retained.is_searching() {
-            let shards = &self.broker.shards;
+            let shards = &self.broker.cluster.shards;
             let may_match = |filter: &TopicFilter| {
                 let mut shards = shards.iter();
                 shards.any(|shard| shard.with_machine(|machine| machine.may_retain(filter)))
@@ -237,7 +238,7 @@ impl Connection {
     /// read waits for instead.
     fn continue_oldest_read(&mut self, turn: Turn) -> Result<Option<ReadWait>, End> {
         let oldest = self.retained.next_read();
-        let Some(oldest) = oldest.filter(|_| self.broker.liveness.lease.is_held()) else {
+        let Some(oldest) = oldest.filter(|_| self.broker.cluster.liveness.lease.is_held()) else {
             return Ok(Some(ReadWait::Cluster));
         };
         if self.inbox.is_saturated() {

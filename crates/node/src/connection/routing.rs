@@ -96,7 +96,7 @@ impl Connection {
         if let Some(accepted) = self
             .routing
             .waiting
-            .take_if(|_| self.broker.liveness.lease.is_held())
+            .take_if(|_| self.broker.cluster.liveness.lease.is_held())
         {
             self.send_in_order(*accepted);
         }
@@ -149,7 +149,7 @@ impl Connection {
                     until: None,
                 });
             }
-            if self.broker.shards.count() == 1
+            if self.broker.cluster.shards.count() == 1
                 && let Some(&sent) = self.requests.newest_sent.get(&peer)
                 && !link.has_received(sent)
             {
@@ -176,7 +176,7 @@ impl Connection {
 
     /// Returns whether a persistent session may send a QoS 2 message on a route. If not, starts a flush.
     fn open_recorded_route(&mut self, message: &Message, route: Route) -> bool {
-        if self.broker.shards.count() == 1 {
+        if self.broker.cluster.shards.count() == 1 {
             return true;
         }
         let (recorded, bit) = (
@@ -211,16 +211,17 @@ impl Connection {
     fn may_have_relayed(&self, message: &Message) -> bool {
         let shard = self
             .broker
+            .cluster
             .shards
-            .shard(self.broker.shard_of_topic(&message.topic));
-        self.broker.logs_messages()
+            .shard(self.broker.cluster.shard_of_topic(&message.topic));
+        self.broker.cluster.logs_messages()
             && shard.is_some_and(|shard| {
                 shard.with_machine(|it| it.retained_version(&message.topic).is_some())
             })
     }
 
     fn has_outbox_items(&self) -> bool {
-        let shard = self.broker.shards.shard(self.client.shard);
+        let shard = self.broker.cluster.shards.shard(self.client.shard);
         shard.is_some_and(|shard| {
             shard.with_machine(|it| it.outbox_marks(&self.client.client_id).is_some())
         })
@@ -244,14 +245,18 @@ impl Connection {
         }
         self.local.spawn_until_ended(async move {
             let entries = forwarded(
-                &broker.shards,
-                &broker.dispatch.routes,
+                &broker.cluster.shards,
+                &broker.cluster.dispatch.routes,
                 relays,
                 &[&client_id],
             )
             .await;
             if is_flush {
-                broker.visibility.everywhere(&broker, &entries).await;
+                broker
+                    .cluster
+                    .visibility
+                    .everywhere(&broker.cluster, &entries)
+                    .await;
             }
             if let Some(mailbox) = mailbox.upgrade() {
                 mailbox.push(Mail::Forwarded);
@@ -266,12 +271,12 @@ impl Connection {
                 ..RecordedTopics::default()
             };
         }
-        let rejected = &self.broker.dispatch.rejected_values;
+        let rejected = &self.broker.cluster.dispatch.rejected_values;
         for (tag, topic) in self.routing.choice.forwarded() {
             if let Some(publish) = self.publishes.find(tag) {
                 publish.record_response();
                 if rejected.has_any_since(publish.since, &self.client.client_id, &topic) {
-                    publish.found_full_queue(self.broker.reports_full_queues());
+                    publish.found_full_queue(self.broker.cluster.reports_full_queues());
                 }
             }
         }

@@ -6,7 +6,7 @@ use codec::PacketId;
 use raft_store::{Acknowledgement, QueueExtent, Shard};
 use session::Session;
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::capabilities::Stall;
 use crate::connection::client::Client;
 use crate::delivery::incarnation::LocalIncarnation;
@@ -47,7 +47,7 @@ impl SessionStore {
     /// Returns the shard of a hosted session.
     pub(super) fn shard<'a>(&self, broker: &'a Broker, client: &Client) -> Option<&'a Shard> {
         match self {
-            Self::Hosted(_) => broker.shards.shard(client.shard),
+            Self::Hosted(_) => broker.cluster.shards.shard(client.shard),
             Self::Transient(_) => None,
         }
     }

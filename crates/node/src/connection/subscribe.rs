@@ -404,7 +404,7 @@ impl Connection {
 
     pub(super) fn await_visible(&self, tag: u64, change: Change) {
         let waiter = (Arc::clone(&self.mailbox), tag);
-        wait_until_seen(&self.broker, &self.local, change, waiter);
+        wait_until_seen(&self.broker.cluster, &self.local, change, waiter);
     }
 
     /// Resumes the read with this tag once every node that may accept a PUBLISH has seen its

@@ -10,7 +10,7 @@ use raft_store::{Command, Feature, Machine, Response, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::forwarding::forwarded;
 use crate::connection::Connection;
 use crate::connection::client::Client;
@@ -26,7 +26,7 @@ const CLOSING_PAUSES_MS: [u64; 9] = [1, 1, 2, 4, 8, 16, 32, 64, 128];
 /// Waits briefly for the client's former connections to be recorded as closed, and otherwise fences them.
 /// A client that has disconnected just before therefore loses neither its last messages nor its reason.
 pub(super) async fn complete(broker: &Broker, local: &LocalIncarnation, client: &Client) {
-    let Some(shard) = broker.shards.shard(client.shard) else {
+    let Some(shard) = broker.cluster.shards.shard(client.shard) else {
         return;
     };
     if !shard.with_machine(|machine| machine.has(Feature::CompletedTakeovers)) {
@@ -65,11 +65,12 @@ pub(super) fn follow_logged_messages(
 ) -> Option<FormerWillsDelivered> {
     let has_values = || {
         broker
+            .cluster
             .shards
             .iter()
             .any(|shard| shard.with_machine(Machine::newest_retained_version) > 0)
     };
-    if broker.shards.count() == 1 || !broker.logs_messages() || !has_values() {
+    if broker.cluster.shards.count() == 1 || !broker.cluster.logs_messages() || !has_values() {
         return wills;
     }
     let others = local.shards().filter(|shard| *shard != client.shard);
@@ -81,8 +82,8 @@ pub(super) fn follow_logged_messages(
         let arrived = async {
             futures::future::join_all(barriers).await;
             forwarded(
-                &broker.shards,
-                &broker.dispatch.routes,
+                &broker.cluster.shards,
+                &broker.cluster.dispatch.routes,
                 relays,
                 &[&client_id],
             )
@@ -113,7 +114,7 @@ impl Connection {
     /// Publishes the QoS 0 messages that have arrived before a takeover, while the newer connection waits for
     /// the end of this one. A script connects again right after such messages, and cannot resend them.
     pub(super) async fn send_last_messages(&mut self) {
-        if !self.broker.logs_messages() {
+        if !self.broker.cluster.logs_messages() {
             return;
         }
         self.wire.read_available();
@@ -129,7 +130,7 @@ impl Connection {
 
     /// Returns whether such a message still waits.
     fn continue_last_messages(&mut self) -> Result<bool, End> {
-        while self.broker.liveness.lease.is_held() && !self.is_packet_early() {
+        while self.broker.cluster.liveness.lease.is_held() && !self.is_packet_early() {
             let next = match &self.routing.waiting {
                 Some(waiting) => Some(waiting.message.qos),
                 None => self.wire.peek().publish_qos(),

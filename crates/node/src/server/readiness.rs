@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::HEALTH_CHECK_INTERVAL;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::health::Check;
 use crate::metrics::count;
 
@@ -14,41 +14,46 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
     loop {
         tick.tick().await;
         let leaderless: Vec<String> = broker
+            .cluster
             .shards
             .iter()
             .filter(|shard| !shard.has_working_leader())
             .map(|shard| shard.id().to_string())
             .collect();
         if leaderless.is_empty() {
-            broker.health.pass(Check::Leaders);
+            broker.cluster.health.pass(Check::Leaders);
         } else {
             let reason = match leaderless.as_slice() {
                 [shard] => format!("shard {shard} has no leader"),
                 shards => format!("shards {} have no leader", shards.join(", ")),
             };
-            broker.health.fail(Check::Leaders, &reason);
+            broker.cluster.health.fail(Check::Leaders, &reason);
         }
-        for shard in broker.shards.iter() {
+        for shard in broker.cluster.shards.iter() {
             count::raft_role(shard.id(), shard.is_leader());
-            broker.dispatch.set_leads(shard.id(), shard.is_leader());
+            broker
+                .cluster
+                .dispatch
+                .set_leads(shard.id(), shard.is_leader());
         }
         broker.update_responsiveness();
         count::quorum_critical(broker.quorum_critical().is_some());
         let fresh = broker.config.cluster.link_timeout();
-        let has_alternative = broker.reports.has_peer_with_capacity(fresh);
-        broker.health.set_has_alternative(has_alternative);
+        let has_alternative = broker.cluster.reports.has_peer_with_capacity(fresh);
+        broker.cluster.health.set_has_alternative(has_alternative);
         if broker.overload.is_memory_low() {
-            broker.health.fail(
+            broker.cluster.health.fail(
                 Check::Memory,
                 "memory usage exceeds limits.memory_high: new sessions are rejected",
             );
         } else {
-            broker.health.pass(Check::Memory);
+            broker.cluster.health.pass(Check::Memory);
         }
-        if broker.liveness.lease.is_held() {
-            broker.health.pass(Check::Lease);
+        if broker.cluster.liveness.lease.is_held() {
+            broker.cluster.health.pass(Check::Lease);
         } else {
             broker
+                .cluster
                 .health
                 .fail(Check::Lease, "cannot reach a majority of the nodes");
         }

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::item::Item;
 use crate::bridge::{POLL_INTERVAL, tail};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::config::SinkConfig;
 use crate::delivery::stamp::Stamp;
 use crate::metrics::causes::LossCause;

@@ -9,7 +9,7 @@ use super::item::{Checkpoint, Item};
 use super::postgres::Database;
 use super::webhook::Webhook;
 use crate::base::text_file;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::config::{SinkConfig, SinkTarget};
 
 /// The most rows in one statement.

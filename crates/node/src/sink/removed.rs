@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::admin::query::Cluster;
 use crate::api::nodes::Node;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::sinks::queue::{Queue, is_active};
 
 /// How often a leader checks for the queues of removed sinks.

@@ -16,7 +16,7 @@ use super::item::Item;
 use crate::admin::{OwnMessage, publish_own};
 use crate::base::retry_after::parse_retry_after;
 use crate::base::version::VERSION;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::sinks::dead_letter;
 use crate::config::{HttpSink, SinkConfig};
 use crate::metrics::causes::LossCause;

@@ -18,7 +18,7 @@ use super::item::{Checkpoint, Item};
 use crate::api::bridges::BridgeState;
 use crate::bridge::POLL_INTERVAL;
 use crate::bridge::retry::Backoff;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::propose;
 use crate::cluster::sinks::queue::{Declared, Queue, QueueError};
 use crate::config::SinkConfig;
@@ -112,7 +112,7 @@ impl<'a> Writer<'a> {
                 continue;
             }
             let (client_id, epoch) = (queue.client_id.clone(), Some(self.declared.epoch));
-            if let Some(local) = self.broker.serving() {
+            if let Some(local) = self.broker.cluster.serving() {
                 let command = Command::PurgeQueue {
                     client_id,
                     before,
@@ -123,7 +123,7 @@ impl<'a> Writer<'a> {
             let is_behind = queue.shard.with_machine(|it| {
                 queue.has(it, &self.declared) && it.has_purgeable(&queue.client_id, before)
             });
-            if !is_behind || self.broker.serving().is_none() {
+            if !is_behind || self.broker.cluster.serving().is_none() {
                 sleep(PURGE_INTERVAL).await;
             }
         }
@@ -194,7 +194,7 @@ impl<'a> Writer<'a> {
                 self.succeed(attempts);
             }
             tokio::select! {
-                () = self.broker.dispatch.routes.until(|| self.queue.shard.with_machine(|it| self.has_work(it))) => {}
+                () = self.broker.cluster.dispatch.routes.until(|| self.queue.shard.with_machine(|it| self.has_work(it))) => {}
                 () = self.buffer.arrived() => {}
                 () = destination.closed() => return Err(SinkError::Closed),
             }
@@ -254,7 +254,7 @@ impl<'a> Writer<'a> {
     async fn resume_at(&self, checkpoint: Checkpoint) -> Result<(), SinkError> {
         let queue = self.queue;
         // This replica may lack what a later owner has written.
-        let local = self.broker.serving().ok_or(QueueError::NoQuorum)?;
+        let local = self.broker.cluster.serving().ok_or(QueueError::NoQuorum)?;
         propose(&local, queue.shard.id(), &Command::Barrier)
             .await
             .map_err(QueueError::from)?;

@@ -10,10 +10,9 @@ use raft_store::ConnectionId;
 use serde::{Deserialize, Serialize};
 
 use crate::api::activity::{ClientRate, Consumer, Rate, Refusal, Top, TopicRate};
-use crate::base::clock;
-use crate::base::network;
 use crate::base::pattern::matches_pattern;
-use crate::cluster::broker::Broker;
+use crate::base::{clock, network};
+use crate::broker::Broker;
 use crate::delivery::connection_status::Traffic;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::registry::Registry;
@@ -110,8 +109,8 @@ pub(super) async fn report(broker: &Arc<Broker>, question: Question) -> Option<R
         let (mut report, now) = (Report::default(), clock::timestamp());
         match question {
             Question::Top { sort, limit } => {
-                if let Some(local) = broker.dispatch.incarnation() {
-                    let scan = Scan::new(&local.registry, broker.node.0, now);
+                if let Some(local) = broker.cluster.dispatch.incarnation() {
+                    let scan = Scan::new(&local.registry, broker.cluster.node.0, now);
                     report.top.publishers = scan.rates(|it| &it.published, sort, limit);
                     report.top.receivers = scan.rates(|it| &it.delivered, sort, limit);
                     report.top.consumers = scan.consumers(sort, limit);
@@ -120,7 +119,7 @@ pub(super) async fn report(broker: &Arc<Broker>, question: Question) -> Option<R
             }
             Question::Topics { prefix } => report.top.topics = topics(now, &prefix, Sort::Messages),
             Question::Refusals { search, limit } => {
-                report.refusals = search.run(broker.node.0, limit)
+                report.refusals = search.run(broker.cluster.node.0, limit)
             }
         }
         report

@@ -22,7 +22,7 @@ use crate::base::proto::query::{
     LastEnd, LoginSourcesReply, LoginSourcesRequest, NodeRequest, PreviewRulesRequest,
     TrailRequest, TrailStep, TransferRequest, UndrainRequest,
 };
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::delivery::recent_disconnects;
 use crate::metrics::history;
 
@@ -102,7 +102,7 @@ pub(crate) struct Unreachable(pub(crate) NodeId);
 impl Cluster {
     /// Creates the client. It connects to each peer on first use.
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
-        let peers = PerPeer::new(broker.shards.dialer(), |_, channel| {
+        let peers = PerPeer::new(broker.cluster.shards.dialer(), |_, channel| {
             QueryClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX)
         });
         Self { broker, peers }
@@ -113,7 +113,11 @@ impl Cluster {
     }
 
     fn peer(&self, node: NodeId) -> Result<QueryClient<PeerChannel>, Unreachable> {
-        let client = self.broker.is_member(node).then(|| self.peers.get(node));
+        let client = self
+            .broker
+            .cluster
+            .is_member(node)
+            .then(|| self.peers.get(node));
         client.ok_or(Unreachable(node))
     }
 
@@ -168,7 +172,7 @@ impl Cluster {
         node: NodeId,
         request: ConnectionsRequest,
     ) -> Result<Vec<Connection>, Unreachable> {
-        if node == self.broker.node {
+        if node == self.broker.cluster.node {
             return Ok(connections(&self.broker, &request).connections);
         }
         let mut peer = self.peer(node)?;
@@ -180,9 +184,9 @@ impl Cluster {
 
     /// Returns where and how a client's last connection ended, if any node still has a record.
     pub(crate) async fn last_end(&self, client_id: &str) -> Option<(NodeId, LastEnd)> {
-        let members = self.broker.members();
+        let members = self.broker.cluster.members();
         let queries = members.members.keys().map(|node| async move {
-            let end = if *node == self.broker.node {
+            let end = if *node == self.broker.cluster.node {
                 recent_disconnects::of_client(client_id)
             } else {
                 let mut peer = self.peer(*node).ok()?;
@@ -201,7 +205,7 @@ impl Cluster {
 
     /// Collects the steps of a trace, and those of the additional `messages`, from all nodes.
     pub(crate) async fn steps(&self, id: &str, messages: Vec<u64>) -> Steps {
-        let members = self.broker.members();
+        let members = self.broker.cluster.members();
         let queries = members.members.keys().map(|node| {
             let request = TrailRequest {
                 cluster: self.name(),
@@ -227,7 +231,7 @@ impl Cluster {
         node: NodeId,
         request: TrailRequest,
     ) -> Result<Vec<TrailStep>, Unreachable> {
-        if node == self.broker.node {
+        if node == self.broker.cluster.node {
             return Ok(steps(&self.broker, &request));
         }
         let mut peer = self.peer(node)?;
@@ -239,7 +243,7 @@ impl Cluster {
 
     /// Closes a connection on whichever node holds it. Returns false if it is already closed.
     pub(crate) async fn kick(&self, holder: Holder) -> Result<bool, Unreachable> {
-        if holder.node == self.broker.node {
+        if holder.node == self.broker.cluster.node {
             return Ok(kick(&self.broker, holder.incarnation, holder.connection));
         }
         let request = KickRequest {
@@ -256,7 +260,7 @@ impl Cluster {
 
     /// Queries the status of all members concurrently.
     pub(crate) async fn nodes(&self) -> Nodes {
-        let members = self.broker.members();
+        let members = self.broker.cluster.members();
         let members = members.members.keys();
         let queries = members.map(|node| async move { (*node, self.status(*node).await) });
         join_all(queries).await.into_iter().collect()
@@ -282,7 +286,7 @@ impl Cluster {
 
     /// Returns why a member is not participating, if it reports that it is idle.
     async fn idle_reason(&self, node: NodeId) -> Option<String> {
-        let shards = &self.broker.shards;
+        let shards = &self.broker.cluster.shards;
         let response =
             shards
                 .dialer()
@@ -293,7 +297,7 @@ impl Cluster {
 
     /// Returns the status report of one member.
     pub(crate) async fn node(&self, node: NodeId) -> Result<Node, Unreachable> {
-        if node == self.broker.node {
+        if node == self.broker.cluster.node {
             return Ok(super::node::report(&self.broker));
         }
         let request = NodeRequest {
@@ -305,7 +309,7 @@ impl Cluster {
 
     /// Returns the recent samples of one member.
     pub(crate) async fn node_history(&self, node: NodeId) -> Result<NodeHistory, Unreachable> {
-        if node == self.broker.node {
+        if node == self.broker.cluster.node {
             return Ok(history::report());
         }
         let request = NodeRequest {
@@ -334,11 +338,12 @@ impl Cluster {
     pub(crate) async fn transfer(&self, shard: ShardId, to: NodeId) -> Result<(), TransferFailure> {
         let leader = self
             .broker
+            .cluster
             .shards
             .shard(shard)
             .and_then(|shard| shard.leader())
             .ok_or(TransferFailure::NoLeader(shard))?;
-        if leader == self.broker.node {
+        if leader == self.broker.cluster.node {
             return transfer(&self.broker, shard, to).await;
         }
         let unreachable = || TransferFailure::LeaderUnreachable { leader, shard };
@@ -364,7 +369,7 @@ impl Cluster {
         limit: Option<Duration>,
         force: bool,
     ) -> Result<Option<String>, Unreachable> {
-        if node == self.broker.node {
+        if node == self.broker.cluster.node {
             let refused = self.broker.request_drain(limit, force).err();
             return Ok(refused.map(|refused| refused.to_string()));
         }
@@ -386,8 +391,8 @@ impl Cluster {
     /// Returns what `rules` would do to the connections of each peer that is up, or `None` for a
     /// peer that does not respond.
     pub(crate) async fn preview_rules(&self, rules: &Bytes) -> Vec<(NodeId, Option<RulesPreview>)> {
-        let peers = self.broker.live_nodes().into_keys();
-        let peers = peers.filter(|node| *node != self.broker.node);
+        let peers = self.broker.cluster.live_nodes().into_keys();
+        let peers = peers.filter(|node| *node != self.broker.cluster.node);
         join_all(peers.map(|node| async move { (node, self.fetch_preview(node, rules).await) }))
             .await
     }
@@ -407,10 +412,10 @@ impl Cluster {
         &self,
         users: Vec<String>,
     ) -> Vec<(NodeId, Option<LoginSourcesReply>)> {
-        let (live, users) = (&self.broker.live_nodes(), &users);
-        let members = self.broker.members();
+        let (live, users) = (&self.broker.cluster.live_nodes(), &users);
+        let members = self.broker.cluster.members();
         let queries = members.members.keys().map(|node| async move {
-            if *node == self.broker.node {
+            if *node == self.broker.cluster.node {
                 return (*node, Some(login_sources(&self.broker, users)));
             }
             let Some(mut peer) = self.peer(*node).ok().filter(|_| live.contains_key(node)) else {
@@ -439,7 +444,7 @@ impl Cluster {
             question: serde_json::to_vec(question).unwrap_or_default().into(),
         };
         let fetch = async |node: NodeId| {
-            if node == self.broker.node {
+            if node == self.broker.cluster.node {
                 return activity::report(&self.broker, question.clone()).await;
             }
             let reply = timeout(
@@ -449,7 +454,14 @@ impl Cluster {
             .await;
             serde_json::from_slice(&reply.ok()?.ok()?.into_inner().document).ok()
         };
-        let nodes: Vec<NodeId> = self.broker.members().members.keys().copied().collect();
+        let nodes: Vec<NodeId> = self
+            .broker
+            .cluster
+            .members()
+            .members
+            .keys()
+            .copied()
+            .collect();
         let reports = join_all(nodes.iter().copied().map(fetch)).await;
         let missing = nodes
             .iter()
@@ -461,7 +473,7 @@ impl Cluster {
 
     /// Cancels the drain of a node.
     pub(crate) async fn undrain(&self, node: NodeId) -> Result<(), Unreachable> {
-        if node == self.broker.node {
+        if node == self.broker.cluster.node {
             self.broker.undrain();
             return Ok(());
         }

@@ -11,12 +11,10 @@ use crate::api::nodes::{
     Certificate, Crl, Disk, DrainStage, Link, Memory, Node, ReplicaHash, ReplicaStatus,
 };
 use crate::api::probes::Check;
-use crate::base::clock;
 use crate::base::file_system::FileSystem;
-use crate::base::memory;
 use crate::base::timestamp::rfc_3339;
-use crate::base::version;
-use crate::cluster::broker::Broker;
+use crate::base::{clock, memory, version};
+use crate::broker::Broker;
 use crate::cluster::drain::Stage;
 use crate::cluster::health::CheckReport;
 use crate::cluster::{bridges, sinks, statistics};
@@ -26,16 +24,17 @@ use crate::metrics::count::losses;
 
 /// Returns the current status of this node.
 pub(super) fn report(broker: &Broker) -> Node {
-    let uptime = clock::now().saturating_sub(broker.started);
-    let checks = broker.health.reports().into_iter().map(Check::from);
+    let uptime = clock::now().saturating_sub(broker.cluster.started);
+    let checks = broker.cluster.health.reports().into_iter().map(Check::from);
     let shards = broker
+        .cluster
         .shards
         .iter()
         .map(|shard| replica_status(&shard.status()));
-    let local = broker.dispatch.incarnation();
-    let counters = statistics::of_this_node(broker);
+    let local = broker.cluster.dispatch.incarnation();
+    let counters = statistics::of_this_node(&broker.cluster);
     Node {
-        id: broker.node.0,
+        id: broker.cluster.node.0,
         name: broker.config.node.name.clone(),
         address: address(broker),
         admin_port: Some(broker.config.admin.bind.port()),
@@ -43,8 +42,8 @@ pub(super) fn report(broker: &Broker) -> Node {
         revision: version::REVISION.to_owned(),
         uptime_s: uptime.as_secs(),
         life: local.map(|local| local.id.incarnation.0),
-        ready: broker.health.is_ready(),
-        has_lease: broker.liveness.lease.is_held(),
+        ready: broker.cluster.health.is_ready(),
+        has_lease: broker.cluster.liveness.lease.is_held(),
         drain: broker.drain.stage().into(),
         quorum_critical: broker.quorum_critical(),
         checks: checks.collect(),
@@ -104,7 +103,7 @@ impl From<Stage> for DrainStage {
 /// Returns `cluster.advertise` if it is set, and otherwise this node's address in the member list.
 fn address(broker: &Broker) -> Option<String> {
     let advertised = broker.config.cluster.advertise.as_ref();
-    let listed = || broker.address_of(broker.node);
+    let listed = || broker.cluster.address_of(broker.cluster.node);
     advertised.map(ToString::to_string).or_else(listed)
 }
 
@@ -166,10 +165,10 @@ fn links(broker: &Broker) -> Vec<Link> {
         node: peer.0,
         round_trip_ms: (broker.responsiveness.round_trip(peer))
             .and_then(|round_trip| round_trip.as_millis().try_into().ok()),
-        connect_error: broker.reports.connect_error(peer),
+        connect_error: broker.cluster.reports.connect_error(peer),
         other: UnknownFields::new(),
     };
-    broker.peers().into_iter().map(link).collect()
+    broker.cluster.peers().into_iter().map(link).collect()
 }
 
 /// Describes the file system of the data directory, if it can be queried.

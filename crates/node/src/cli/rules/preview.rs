@@ -5,10 +5,10 @@ use std::time::Duration;
 use raft_store::NodeId;
 
 use crate::api::rules::{NewRules, RulesPreview};
+use crate::base::node_list::listed;
 use crate::cli::api::{Api, Document};
 use crate::cli::output::{printable, table};
 use crate::cli::{CliError, Failure};
-use crate::cluster::listed;
 use crate::config::units::show_duration;
 
 const PATH: &str = "/api/v1/rules/preview";

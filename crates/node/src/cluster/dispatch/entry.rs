@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 use super::Dispatch;
 use crate::base::clock;
-use crate::cluster::fences::ExpiredFence;
+use crate::cluster::expired_fences::ExpiredFence;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, with_deferred_wakeups};
 use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::shared::SharedMessage;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::LossCause;
-use crate::metrics::count;
 use crate::metrics::count::losses::{self, Direction, Loss};
+use crate::metrics::count::{self};
 
 /// An entry while it is dispatched.
 struct Entry<'a> {

@@ -6,19 +6,22 @@ use session::group::Status;
 
 use crate::api::UnknownFields;
 use crate::api::groups::{Group, GroupLimits, GroupMember, MemberState};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 
 /// Returns the groups in the order of their filters. A description copies the filter for each
 /// member, so it is made only when the caller asks for the next group.
 pub(crate) fn stored(broker: &Broker) -> impl Iterator<Item = Group> {
-    let zero = broker.shards.shard(ShardId::ZERO);
+    let zero = broker.cluster.shards.shard(ShardId::ZERO);
     let groups = zero.map(|zero| zero.with_machine(Machine::lent_groups));
     groups.into_iter().flatten().map(|it| describe(broker, it))
 }
 
 fn describe(broker: &Broker, group: LentGroup) -> Group {
     let member = |it: LentMember| {
-        let shard = broker.shards.shard(broker.shard_of(&it.client_id));
+        let shard = broker
+            .cluster
+            .shards
+            .shard(broker.cluster.shard_of(&it.client_id));
         let view = shard
             .and_then(|shard| shard.with_machine(|machine| machine.session_view(&it.client_id)));
         GroupMember {

@@ -9,7 +9,7 @@ use raft_store::{Feature, GroupCommand, LoanBody, Machine, Response, SentLoan, S
 use tokio::time::{sleep, timeout_at};
 
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::propose_as_leader;
 
 /// The most loans or reports in a batch.
@@ -23,7 +23,7 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until a counter of a replica differs from `known`, or for the idle interval.
 async fn changed(broker: &Broker, replica: &Shard, counter: fn(&Machine) -> u64, known: u64) {
-    let routes = &broker.dispatch.routes;
+    let routes = &broker.cluster.dispatch.routes;
     let changed = routes.until(|| replica.with_machine(counter) != known);
     timeout_at(ticks::next(IDLE_INTERVAL), changed).await.ok();
 }
@@ -31,9 +31,10 @@ async fn changed(broker: &Broker, replica: &Shard, counter: fn(&Machine) -> u64,
 /// Passes the reports of a shard to shard 0 until the node stops.
 pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
     let Some((own, zero)) = broker
+        .cluster
         .shards
         .shard(source)
-        .zip(broker.shards.shard(ShardId::ZERO))
+        .zip(broker.cluster.shards.shard(ShardId::ZERO))
     else {
         return;
     };
@@ -57,7 +58,12 @@ pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
         });
         if has_taken && deleted_at.elapsed() >= IDLE_INTERVAL {
             deleted_at = Instant::now();
-            propose_as_leader(&broker, source, &[GroupCommand::ReportsTaken(taken).into()]).await;
+            propose_as_leader(
+                &broker.cluster,
+                source,
+                &[GroupCommand::ReportsTaken(taken).into()],
+            )
+            .await;
         }
         let Some((&(first, _), &(newest, _))) = reports.first().zip(reports.last()) else {
             changed(&broker, own, Machine::last_report, last).await;
@@ -69,6 +75,7 @@ pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
             reports: reports.into_iter().map(|(_, it)| it).collect(),
         };
         match broker
+            .cluster
             .propose_idempotent(ShardId::ZERO, &[take.into()])
             .await
         {
@@ -81,9 +88,10 @@ pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
 /// Passes the loans for a shard's sessions to it until the node stops.
 pub(crate) async fn pass_loans(broker: Arc<Broker>, target: ShardId) {
     let Some((own, zero)) = broker
+        .cluster
         .shards
         .shard(target)
-        .zip(broker.shards.shard(ShardId::ZERO))
+        .zip(broker.cluster.shards.shard(ShardId::ZERO))
     else {
         return;
     };
@@ -98,9 +106,13 @@ pub(crate) async fn pass_loans(broker: Arc<Broker>, target: ShardId) {
         let loans = unseen_loans(zero, own, rotation);
         if loans.is_empty() {
             changed(&broker, zero, Machine::loans_away, known).await;
-        } else if propose_as_leader(&broker, target, &[GroupCommand::Borrow(loans).into()])
-            .await
-            .first()
+        } else if propose_as_leader(
+            &broker.cluster,
+            target,
+            &[GroupCommand::Borrow(loans).into()],
+        )
+        .await
+        .first()
             != Some(&Response::Done)
         {
             sleep(RETRY_DELAY).await;

@@ -15,10 +15,10 @@ use session::group::Death;
 
 use super::grace::Grace;
 use crate::base::ticks::{self, Rest};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::propose_as_leader;
-use crate::cluster::wills;
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::delivery::outbox_targets;
 use crate::metrics::count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -38,7 +38,7 @@ type Graces = BTreeMap<ClientId, (Grace, Option<Debtor>)>;
 
 /// Runs the duties while this node leads the shard, until the node stops.
 pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.shards.shard(shard) else {
+    let Some(replica) = broker.cluster.shards.shard(shard) else {
         return;
     };
     let mut graces = Graces::new();
@@ -48,10 +48,10 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
                 it.has(Feature::JobRules) && it.is_lending() && it.awaited().next().is_none()
             })
         {
-            broker.dispatch.routes.address_groups_together();
+            broker.cluster.dispatch.routes.address_groups_together();
         }
         let began = Instant::now();
-        let Some(local) = broker.serving().filter(|_| replica.is_leader()) else {
+        let Some(local) = broker.cluster.serving().filter(|_| replica.is_leader()) else {
             graces.clear();
             ticks::pause(POLL_INTERVAL).await;
             continue;
@@ -65,7 +65,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
             commands.push(Command::Barrier);
         }
         let pause = REST.after(began.elapsed());
-        let responses = propose_as_leader(&broker, shard, &commands).await;
+        let responses = propose_as_leader(&broker.cluster, shard, &commands).await;
         for (response, command) in responses.iter().zip(&commands) {
             if *response == Response::Done && is_burial(command) {
                 count::groups::dead_letter();
@@ -81,7 +81,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
 /// or if the job keeps failing and can become a dead letter. Otherwise the member keeps its jobs, and gets
 /// them again under their packet IDs.
 fn returns(broker: &Broker, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
-    let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
+    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let (mut known, now, mut commands) = (std::mem::take(graces), Instant::now(), Vec::new());
@@ -132,12 +132,12 @@ fn burials(broker: &Broker, local: &LocalIncarnation, replica: &Shard) -> Vec<Co
             continue;
         };
         let mut message = dead_letter(&stored.message, &dead);
-        broker.stamp(&mut message, &publisher, || None);
+        broker.cluster.stamp(&mut message, &publisher, || None);
         let routes = local.routes.route(&publisher, &message);
         let targets = Targets {
             shards: routes.shards,
-            nodes: wills::incarnations(local, &routes.nodes),
-            shared: wills::shared_targets(local, routes.shared, message.qos),
+            nodes: outbox_targets::incarnations(local, &routes.nodes),
+            shared: outbox_targets::shared_targets(local, routes.shared, message.qos),
         };
         bytes = bytes.saturating_add(message.memory_bytes());
         commands.push(

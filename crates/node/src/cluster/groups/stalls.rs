@@ -12,7 +12,7 @@ use super::wait::Wait;
 use crate::api::UnknownFields;
 use crate::api::groups::{GroupMember, MemberState};
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::registry::LocalMember;
@@ -32,7 +32,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
         let before = std::mem::take(&mut known);
         let mut members = Vec::new();
         // Without a lease, acknowledgements may wait unread.
-        if let Some(local) = broker.serving() {
+        if let Some(local) = broker.cluster.serving() {
             members = local_members(&broker, &local);
             let mut late = Vec::new();
             for member in &members {
@@ -78,12 +78,15 @@ fn first_memberships(memberships: impl Iterator<Item = GroupMember>) -> Vec<Grou
 /// Returns the connections of this node that are members of a group, or have left it and still have jobs.
 fn local_members(broker: &Broker, local: &LocalIncarnation) -> Vec<LocalMember> {
     let mut members = local.registry.shared_members();
-    let zero = broker.shards.shard(ShardId::ZERO);
+    let zero = broker.cluster.shards.shard(ShardId::ZERO);
     for (client_id, groups) in zero
         .map(|it| it.with_machine(Machine::departed_clients))
         .unwrap_or_default()
     {
-        let shard = broker.shards.shard(broker.shard_of(&client_id));
+        let shard = broker
+            .cluster
+            .shards
+            .shard(broker.cluster.shard_of(&client_id));
         let holder =
             shard.and_then(|shard| shard.with_machine(|it| it.session_view(&client_id))?.holder);
         if let Some(Holder {
@@ -126,6 +129,7 @@ fn set_stalled(member: &LocalMember, is_stalled: bool) {
 /// orders the stalls on all nodes, so the last member of a group to stall finds the others stalled.
 fn disconnect(broker: &Broker, late: &[&LocalMember]) {
     let Some(zero) = broker
+        .cluster
         .shards
         .shard(ShardId::ZERO)
         .filter(|_| !late.is_empty())
@@ -133,7 +137,10 @@ fn disconnect(broker: &Broker, late: &[&LocalMember]) {
         return;
     };
     let is_lasting = |client_id: &&ClientId| {
-        let shard = broker.shards.shard(broker.shard_of(client_id));
+        let shard = broker
+            .cluster
+            .shards
+            .shard(broker.cluster.shard_of(client_id));
         shard.is_some_and(|shard| shard.with_machine(|it| it.has_lasting_session(client_id)))
     };
     let lasting = late
@@ -167,7 +174,7 @@ fn describe(broker: &Broker, member: &LocalMember) -> impl Iterator<Item = Group
         } else {
             MemberState::Connected
         },
-        node: Some(broker.node.0),
+        node: Some(broker.cluster.node.0),
         is_persistent: member.is_hosted,
         // Only shard 0 counts the loans of a member.
         messages: 0,

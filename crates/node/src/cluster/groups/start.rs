@@ -15,7 +15,7 @@ use raft_store::{
 use super::room;
 use crate::base::printable::shortened;
 use crate::base::ticks;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::{propose, propose_as_leader};
 use crate::cluster::{migration, session_purge, upgrade};
 use crate::delivery::incarnation::LocalIncarnation;
@@ -28,12 +28,12 @@ const MOVED_MAX: u32 = 2_048;
 /// Starts and joins the shards that this node leads, and joins the node. Ends when all have joined: a
 /// recovery requires a restart.
 pub(crate) async fn run(broker: Arc<Broker>) {
-    let Some(zero) = broker.shards.shard(ShardId::ZERO) else {
+    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     loop {
         ticks::pause(POLL_INTERVAL).await;
-        let Some(local) = broker.leased() else {
+        let Some(local) = broker.cluster.leased() else {
             continue;
         };
         let (is_lending, awaited) =
@@ -48,7 +48,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 .await
                 .ok();
         }
-        for shard in broker.shards.iter().filter(|it| it.is_leader()) {
+        for shard in broker.cluster.shards.iter().filter(|it| it.is_leader()) {
             if (is_lending || shard.id() == ShardId::ZERO)
                 && shard.with_machine(Machine::may_start_lending)
             {
@@ -68,8 +68,8 @@ async fn start_shard(broker: &Broker, shard: &Shard) {
     let mut commands = Vec::new();
     if shard.id() == ShardId::ZERO
         && !shard.with_machine(|it| it.has(Feature::KeptRoom))
-        && migration::outdated_peers(broker).is_empty()
-        && let Some(group) = room::group_in_need(&broker.shards)
+        && migration::outdated_peers(&broker.cluster).is_empty()
+        && let Some(group) = room::group_in_need(&broker.cluster.shards)
     {
         let version = Feature::KeptRoom.version();
         tracing::warn!(
@@ -79,9 +79,9 @@ async fn start_shard(broker: &Broker, shard: &Shard) {
         );
         commands = upgrade::raise(broker, version);
     }
-    let shards = broker.shards.count();
+    let shards = broker.cluster.shards.count();
     commands.push(GroupCommand::Start { shards }.into());
-    propose_as_leader(broker, shard.id(), &commands).await;
+    propose_as_leader(&broker.cluster, shard.id(), &commands).await;
 }
 
 /// Returns `None` if it must be repeated.
@@ -97,7 +97,7 @@ async fn join_shard(
             break;
         }
         propose_as_leader(
-            broker,
+            &broker.cluster,
             shard.id(),
             &[GroupCommand::Enroll(unenrolled).into()],
         )
@@ -165,7 +165,7 @@ async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Sh
         propose(local, ShardId::ZERO, &Command::Barrier)
             .await
             .ok()?;
-        broker.wait_until_in_force(ShardId::ZERO).await;
+        broker.cluster.wait_until_in_force(ShardId::ZERO).await;
         // A second declaration has put one message in flight, which at QoS 2 would end with the session.
         let take_sent = GroupCommand::Return {
             client_id,
@@ -230,7 +230,7 @@ async fn move_fronts(
         });
         let orders = Vec::from_iter(orders);
         let commands = Vec::from_iter(orders.iter().cloned().map(Command::MoveShared));
-        let responses = propose_as_leader(broker, shard.id(), &commands).await;
+        let responses = propose_as_leader(&broker.cluster, shard.id(), &commands).await;
         (responses.len() == orders.len()).then_some(())?;
         let unfinished = orders
             .into_iter()

@@ -5,10 +5,10 @@ use raft_store::{Incarnation, NodeId, ShardId};
 use tonic::Status;
 
 use crate::base::proto::{HeartbeatReply, HeartbeatRequest};
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::encoding::grant_to_proto;
 use crate::cluster::gossip;
-use crate::cluster::peers::member;
+use crate::cluster::peer_requests::member;
 
 /// Records what a heartbeat reports, and grants a lease if both nodes have caught up.
 ///
@@ -19,12 +19,13 @@ pub(crate) fn reply(
     mut request: HeartbeatRequest,
 ) -> Result<HeartbeatReply, Status> {
     let incarnation = Incarnation(request.from_incarnation);
-    let is_known = u16::try_from(request.from).is_ok_and(|node| broker.is_member(NodeId(node)));
+    let is_known =
+        u16::try_from(request.from).is_ok_and(|node| broker.cluster.is_member(NodeId(node)));
     if incarnation.0 == 0 && !is_known {
         // It was removed, or this node has yet to learn that it was added.
         return Err(Status::unavailable("not a member"));
     }
-    let peer = member(broker, &request.cluster, request.from)?;
+    let peer = member(&broker.cluster, &request.cluster, request.from)?;
     let received = gossip::check(broker, peer, request.gossip.take())?;
     gossip::receive(broker, peer, received);
     Ok(HeartbeatReply {
@@ -34,7 +35,7 @@ pub(crate) fn reply(
 }
 
 fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Grant {
-    let own = match broker.dispatch.incarnation() {
+    let own = match broker.cluster.dispatch.incarnation() {
         None => Readiness::NoIncarnation,
         Some(local) if local.is_ready() => Readiness::Ready(local.id.incarnation),
         Some(_) => Readiness::CatchingUp,
@@ -47,17 +48,21 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Grant {
         known: newest_incarnation(broker, peer),
     };
     let grant = broker
+        .cluster
         .liveness
-        .on_heartbeat(heartbeat, own, || broker.dispatch.routes.listed());
+        .on_heartbeat(heartbeat, own, || broker.cluster.dispatch.routes.listed());
     if incarnation.is_some() && !matches!(grant, Grant::DeclaredDown) {
-        broker.reports.record_draining(peer, request.draining);
+        broker
+            .cluster
+            .reports
+            .record_draining(peer, request.draining);
     }
     grant
 }
 
 /// Returns the newest incarnation of a peer, and whether that incarnation is declared down.
 fn newest_incarnation(broker: &Broker, peer: NodeId) -> Option<(Incarnation, bool)> {
-    let overview = broker.shards.shard(ShardId::ZERO)?.overview();
+    let overview = broker.cluster.shards.shard(ShardId::ZERO)?.overview();
     let &(_, newest, is_down) = overview
         .incarnations
         .iter()

@@ -6,11 +6,11 @@ use std::sync::{Arc, Weak};
 
 use codec::{ClientId, Message, Qos, TopicFilter};
 use parking_lot::Mutex;
-use raft_store::{CloseReason, Machine, ShardId};
+use raft_store::{CloseReason, Machine};
 
 use super::level::Level;
 use crate::access::refused::Refused;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
@@ -185,8 +185,8 @@ impl Broker {
         client_id: Option<&ClientId>,
         kind: SessionKind,
     ) -> Result<(), Refused> {
-        let is_hosted = |client_id: &ClientId| self.is_hosted(client_id);
-        if self.overload.is_memory_low() && !client_id.is_some_and(|id| self.knows(id)) {
+        let is_hosted = |client_id: &ClientId| self.cluster.is_hosted(client_id);
+        if self.overload.is_memory_low() && !client_id.is_some_and(|id| self.cluster.knows(id)) {
             return Err(Resource::Memory.reject_connect(Request::Session));
         }
         if kind == SessionKind::Hosted && self.disk.is_short() && !client_id.is_some_and(is_hosted)
@@ -210,9 +210,10 @@ impl Broker {
             return Ok(());
         }
         let has_backlog = |client_id: &ClientId| {
-            self.query(self.shard_of(client_id), |machine| {
-                machine.has_backlog(client_id)
-            })
+            self.cluster
+                .query(self.cluster.shard_of(client_id), |machine| {
+                    machine.has_backlog(client_id)
+                })
         };
         let shrinks = clean_start || has_backlog(client_id);
         if shrinks && self.overload.reserve.join(client_id, mailbox, has_backlog) {
@@ -224,11 +225,11 @@ impl Broker {
     /// Checks `limits.sessions_max` against the local replicas. A client with an existing session
     /// is always admitted.
     pub(crate) fn admit_session(&self, client_id: &ClientId) -> Result<(), Refused> {
-        let max = self.limits().sessions_max;
-        if max == 0 || self.knows(client_id) {
+        let max = self.cluster.limits().sessions_max;
+        if max == 0 || self.cluster.knows(client_id) {
             return Ok(());
         }
-        let counts = self.shards.iter();
+        let counts = self.cluster.shards.iter();
         let counts = counts.map(|shard| shard.with_machine(Machine::session_count));
         let sessions = u64::try_from(counts.sum::<usize>()).unwrap_or(u64::MAX);
         if sessions < max {
@@ -240,11 +241,12 @@ impl Broker {
     /// Returns the number of subscriptions that Clean Start would discard; `None` if the client has
     /// no session.
     pub(crate) fn subscriptions_to_discard(&self, client_id: &ClientId) -> Option<usize> {
-        self.query(self.shard_of(client_id), |machine| {
-            let hosted = machine.hosted_subscription_count(client_id);
-            let count = hosted.unwrap_or(TRANSIENT_SUBSCRIPTIONS);
-            machine.knows(client_id).then_some(count)
-        })
+        self.cluster
+            .query(self.cluster.shard_of(client_id), |machine| {
+                let hosted = machine.hosted_subscription_count(client_id);
+                let count = hosted.unwrap_or(TRANSIENT_SUBSCRIPTIONS);
+                machine.knows(client_id).then_some(count)
+            })
     }
 
     /// Returns whether a session of this kind may restore subscriptions that Clean Start discarded.
@@ -253,18 +255,12 @@ impl Broker {
         self.overload.admits_restoring() && !lacks_disk
     }
 
-    /// Returns whether a shard stores a session with this client ID.
-    pub(crate) fn is_hosted(&self, client_id: &ClientId) -> bool {
-        self.query(self.shard_of(client_id), |machine| {
-            machine.hosted_subscription_count(client_id).is_some()
-        })
-    }
-
     /// Returns whether a hosted session is subscribed to exactly this filter.
     pub(crate) fn has_subscription(&self, client_id: &ClientId, filter: &TopicFilter) -> bool {
-        self.query(self.shard_of(client_id), |machine| {
-            machine.has_subscription(client_id, filter)
-        })
+        self.cluster
+            .query(self.cluster.shard_of(client_id), |machine| {
+                machine.has_subscription(client_id, filter)
+            })
     }
 
     /// Checks a new message against the memory and disk limits. `is_stored` returns whether it
@@ -285,8 +281,10 @@ impl Broker {
             return Ok(());
         };
         if message.retain {
-            let shard = self.shard_of_topic(&message.topic);
-            let before = self.query(shard, |machine| machine.retained_size(&message.topic));
+            let shard = self.cluster.shard_of_topic(&message.topic);
+            let before = self
+                .cluster
+                .query(shard, |machine| machine.retained_size(&message.topic));
             let size = u64::try_from(message.stored_bytes()).unwrap_or(u64::MAX);
             let clears = message.payload.is_empty();
             if clears && before.is_some() {
@@ -321,9 +319,10 @@ impl Broker {
         will: &Message,
     ) -> Result<(), Refused> {
         let has_backlog = |client_id: &ClientId| {
-            self.query(self.shard_of(client_id), |machine| {
-                machine.has_backlog(client_id)
-            })
+            self.cluster
+                .query(self.cluster.shard_of(client_id), |machine| {
+                    machine.has_backlog(client_id)
+                })
         };
         let size = u64::try_from(will.stored_bytes()).unwrap_or(u64::MAX);
         if size <= SMALL_WILL_BYTES
@@ -347,8 +346,10 @@ impl Broker {
         } else {
             return Ok(());
         };
-        let shard = self.shard_of_topic(&will.topic);
-        let before = self.query(shard, |machine| machine.retained_size(&will.topic));
+        let shard = self.cluster.shard_of_topic(&will.topic);
+        let before = self
+            .cluster
+            .query(shard, |machine| machine.retained_size(&will.topic));
         let size = u64::try_from(will.stored_bytes()).unwrap_or(u64::MAX);
         let replaces = before.is_some_and(|before| size <= before.saturating_add(SMALL_WILL_BYTES));
         if replaces || will.payload.is_empty() {
@@ -364,13 +365,8 @@ impl Broker {
             let limit = limits.find(|(bytes, _)| machine.fan_out_bytes() >= *bytes);
             limit.is_some_and(|(_, count)| machine.has_more_subscribers(&message.topic, count))
         };
-        let mut shards = self.shards.iter();
+        let mut shards = self.cluster.shards.iter();
         message.qos != Qos::AtMostOnce && shards.any(|shard| shard.with_machine(exceeds))
-    }
-
-    fn query<T: Default>(&self, shard: ShardId, read: impl FnOnce(&Machine) -> T) -> T {
-        let shard = self.shards.shard(shard);
-        shard.map_or_else(T::default, |shard| shard.with_machine(read))
     }
 }
 

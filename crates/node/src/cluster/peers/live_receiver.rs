@@ -21,7 +21,7 @@ use crate::base::proto::{
     LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, SharedOutcome,
     SharedOutcomeKind,
 };
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::with_deferred_wakeups;
@@ -131,7 +131,7 @@ impl LiveReceiver {
     /// Waits until this node has applied what the sender of a retained message had. After a timeout,
     /// nothing waits until the replicas have reached those positions, which `overdue` keeps.
     async fn wait_for_replicas(&self, batch: &[LiveItem], overdue: &mut Vec<u64>) {
-        let routes = &self.broker.dispatch.routes;
+        let routes = &self.broker.cluster.dispatch.routes;
         let has_applied = |needed: &[u64]| routes.applied().zip(needed).all(|(own, at)| own >= *at);
         let needed = batch.iter().rev().find_map(|item| {
             let Some(ItemKind::Publish(publish)) = &item.kind else {
@@ -167,7 +167,7 @@ impl LiveReceiver {
     }
 
     fn take(&self, item: LiveItem) -> Result<(), Status> {
-        if self.broker.dispatch.is_over(self.peer, self.from) {
+        if self.broker.cluster.dispatch.is_over(self.peer, self.from) {
             return Err(Status::failed_precondition(OVER));
         }
         let between = (self.from, self.local.id.incarnation);
@@ -180,7 +180,7 @@ impl LiveReceiver {
     }
 
     fn take_kind(&self, sequence: u64, kind: ItemKind) -> Result<(), Status> {
-        let routes = &self.broker.dispatch.routes;
+        let routes = &self.broker.cluster.dispatch.routes;
         match kind {
             ItemKind::Publish(publish) => self.deliver(sequence, publish)?,
             ItemKind::Announcement(announcement) => {
@@ -197,7 +197,11 @@ impl LiveReceiver {
             ItemKind::Snapshot(snapshot) => {
                 let filters = announcements(&snapshot.filters, &snapshot.members)?;
                 routes.announced_all(self.peer, (self.from, snapshot.number), filters);
-                self.broker.dispatch.incarnations_changed.notify_waiters();
+                self.broker
+                    .cluster
+                    .dispatch
+                    .incarnations_changed
+                    .notify_waiters();
             }
             ItemKind::Fence(fence) => {
                 self.local

@@ -13,7 +13,7 @@ use raft_store::{
     Command, Epoch, Machine, Response, SINK_PREFIX, SINK_TOKEN_PREFIX, Shard, SinkQueue,
 };
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::proposal::{NoResponse, propose};
 use crate::config::SinkConfig;
 
@@ -62,7 +62,10 @@ pub(crate) struct Queue<'a> {
 impl<'a> Queue<'a> {
     pub(crate) fn of(broker: &'a Broker, name: &str) -> Option<Self> {
         let client_id = ClientId::new(&format!("{SINK_PREFIX}{name}")).ok()?;
-        let shard = broker.shards.shard(broker.shard_of(&client_id))?;
+        let shard = broker
+            .cluster
+            .shards
+            .shard(broker.cluster.shard_of(&client_id))?;
         Some(Self {
             broker,
             shard,
@@ -78,7 +81,7 @@ impl<'a> Queue<'a> {
     /// configuration.
     pub(crate) fn unconfigured(broker: &'a Broker) -> Vec<(String, Self)> {
         let mut found = Vec::new();
-        for shard in broker.shards.iter() {
+        for shard in broker.cluster.shards.iter() {
             let mut after = ClientId::new(SINK_PREFIX).ok();
             for _ in 0..SESSIONS_MAX {
                 let next = shard.with_machine(|it| it.sessions_after(after.as_ref(), 1).pop());
@@ -211,7 +214,7 @@ impl<'a> Queue<'a> {
     }
 
     async fn propose(&self, declaration: DeclareSink) -> Result<(), QueueError> {
-        let local = self.broker.serving().ok_or(QueueError::NoQuorum)?;
+        let local = self.broker.cluster.serving().ok_or(QueueError::NoQuorum)?;
         let command = Command::DeclareSink(Box::new(declaration));
         if propose(&local, self.shard.id(), &command).await? != Response::Done {
             return Err(QueueError::Changed);
@@ -275,7 +278,8 @@ pub(crate) async fn create(broker: &Broker, sink: &SinkConfig) {
     while queue.is_missing() {
         match queue.declare(sink).await {
             Err(QueueError::Occupied)
-                if broker.serving().is_some() && broker.is_hosted(&queue.client_id) =>
+                if broker.cluster.serving().is_some()
+                    && broker.cluster.is_hosted(&queue.client_id) =>
             {
                 return;
             }
@@ -284,10 +288,10 @@ pub(crate) async fn create(broker: &Broker, sink: &SinkConfig) {
         }
     }
     // The response to an entry arrives before the entry counts as seen. After the next entry, it does.
-    if let Some(local) = broker.serving() {
+    if let Some(local) = broker.cluster.serving() {
         propose(&local, queue.shard.id(), &Command::Barrier)
             .await
             .ok();
     }
-    broker.wait_until_in_force(queue.shard.id()).await;
+    broker.cluster.wait_until_in_force(queue.shard.id()).await;
 }

@@ -7,7 +7,7 @@ use codec::{ClientId, Connect, ProtocolVersion};
 use tokio::time::{Instant, sleep_until};
 
 use crate::access::refused::Refused;
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::cluster::overload::{Paced, SessionKind, Ticket, TooLate};
 use crate::connection::enhanced_auth::Failure;
 use crate::connection::wire::{self, Wire};
@@ -33,7 +33,7 @@ pub(super) async fn wait_for_rate(
     broker.drain.admit().map_err(Failure::Refused)?;
     // Clients that will be rejected must not delay those that can drain a backlog. A node that is
     // not serving yet may not know their sessions.
-    if broker.is_under_pressure() && broker.serving().is_some() {
+    if broker.is_under_pressure() && broker.cluster.serving().is_some() {
         check_pressure(broker, connect, origin).map_err(Failure::Refused)?;
     }
     let admitted = match broker.overload.connects.join() {

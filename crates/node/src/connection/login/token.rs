@@ -38,11 +38,11 @@ impl Login<'_> {
             )
         {
             has_current_keys = broker.provider_keys.refresh().await;
-            verified = verify(&broker.access(), user, token);
+            verified = verify(&broker.cluster.access(), user, token);
         }
         let verified = verified.map_err(|problem| {
             // It may be valid after the next refresh.
-            let is_named = || broker.access().tokens.as_ref().is_some_and(|it| it.has_key_of(token));
+            let is_named = || broker.cluster.access().tokens.as_ref().is_some_and(|it| it.has_key_of(token));
             let is_unknown = has_provider
                 && (problem == TokenError::NoMatchingKey
                     || (problem == TokenError::Signature && !has_current_keys && !is_named()));

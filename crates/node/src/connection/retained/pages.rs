@@ -202,7 +202,7 @@ impl Connection {
 
     fn first_position(&self, wanted: &FilterRead) -> Position {
         let shard = match wanted.only_topic() {
-            Some(topic) => self.broker.shard_of_topic(&topic),
+            Some(topic) => self.broker.cluster.shard_of_topic(&topic),
             None => wanted.rest.shard,
         };
         (shard, wanted.rest.after.clone())
@@ -217,7 +217,7 @@ impl Connection {
         (shard_id, after): Position,
         page: &Page,
     ) -> Result<(Vec<RetainedCopy>, Option<Position>), End> {
-        let shard = self.broker.shards.shard(shard_id);
+        let shard = self.broker.cluster.shards.shard(shard_id);
         let Some(shard) = shard.filter(|_| !status.is_replaced) else {
             return Ok((Vec::new(), None));
         };

@@ -16,12 +16,12 @@ impl Connection {
         message: Message,
     ) {
         let tag = self.tag();
-        let shard = self.broker.shard_of_topic(&message.topic);
+        let shard = self.broker.cluster.shard_of_topic(&message.topic);
         let command = Command::SetRetained(command::SetRetained {
             client_id: self.client.client_id.clone(),
             epoch: Some(self.client.epoch),
-            message: self.broker.to_retain(&message),
-            limits: self.broker.retained_limits(),
+            message: self.broker.cluster.to_retain(&message),
+            limits: self.broker.cluster.retained_limits(),
         });
         self.parked.begin(ParkedPublish {
             tag,

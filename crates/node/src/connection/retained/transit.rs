@@ -7,7 +7,7 @@ use codec::{Qos, TopicName};
 use raft_store::{RetainedCopy, Shard};
 use session::{Body, Delivery};
 
-use crate::cluster::broker::Broker;
+use crate::broker::Broker;
 use crate::connection::Connection;
 
 /// Returns whether a value that is older than `version` may still be on its way to the sessions of `own`.
@@ -24,12 +24,12 @@ pub(in crate::connection) fn has_older_in_transit(
 
 /// Returns the shard of a topic if that is not `own`, and how far `own` has taken its outbox.
 fn source_of<'a>(broker: &'a Broker, own: &Shard, topic: &TopicName) -> Option<(&'a Shard, u64)> {
-    let source = broker.shard_of_topic(topic);
+    let source = broker.cluster.shard_of_topic(topic);
     if source == own.id() {
         return None;
     }
     Some((
-        broker.shards.shard(source)?,
+        broker.cluster.shards.shard(source)?,
         own.with_machine(|machine| machine.taken_from(source)),
     ))
 }
@@ -73,7 +73,7 @@ impl Connection {
                 }
             })
         };
-        Some(self.broker.shards.iter().map(delivered).collect())
+        Some(self.broker.cluster.shards.iter().map(delivered).collect())
     }
 
     /// Returns whether the live copy of a stored value, or of an older one, may still arrive. The places are

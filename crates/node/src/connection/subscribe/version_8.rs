@@ -21,7 +21,7 @@ impl Connection {
         let Some(shard) = self.session_store.shard(&self.broker, &self.client) else {
             return Ok(());
         };
-        if !self.broker.logs_messages()
+        if !self.broker.cluster.logs_messages()
             || shard.with_machine(|it| it.serves_at_most_once(self.client.epoch))
         {
             return Ok(());
