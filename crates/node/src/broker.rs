@@ -2,27 +2,21 @@
 
 use std::sync::{Arc, OnceLock};
 
-use tokio::sync::watch;
-
 use crate::access::login_cache::Logins;
 use crate::access::will_author::WillCheck;
 use crate::access::{self, AccessPolicy};
 use crate::cluster::Cluster;
 use crate::cluster::bridges::Bridges;
-use crate::cluster::disk::Disk;
 use crate::cluster::drain::Drain;
 use crate::cluster::groups::Groups;
 use crate::cluster::histories::Histories;
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::overload::Overload;
-use crate::cluster::progress::Stalls;
 use crate::cluster::provider_keys::ProviderKeys;
-use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::sinks::Sinks;
 use crate::cluster::upgrade::Upgrade;
-use crate::config::{AclRule, AuthConfig, Config, LimitsConfig};
-use crate::delivery::pressure::Pressure;
+use crate::config::{AclRule, AuthConfig, Config};
 use crate::error::StartError;
+use crate::resources::Resources;
 use crate::transport::TlsStore;
 
 /// The state shared by all tasks of a node.
@@ -32,24 +26,12 @@ pub(crate) struct Broker {
     pub(crate) config: Arc<Config>,
     /// Peers with a different history, and whether this node is excluded as a result.
     pub(crate) histories: Histories,
-    /// Slow subscribers, and the memory that all connections share.
-    pub(crate) pressure: Arc<Pressure>,
-    /// The memory pressure of this node, and the CONNECT packets that wait.
-    pub(crate) overload: Overload,
-    /// Set while an outbox of this node's replicas exceeds its size limit.
-    pub(crate) outbox_full: watch::Sender<bool>,
     /// Logins in progress, and failed logins.
     pub(crate) logins: Logins,
     /// Certificates of the listeners and of the cluster port.
     pub(crate) tls: Arc<TlsStore>,
     /// The drain state of this node.
     pub(crate) drain: Drain,
-    /// Whether this node is slow or unsteady.
-    pub(crate) responsiveness: Responsiveness,
-    /// The connections that make no progress.
-    pub(crate) stalls: Stalls,
-    /// Whether disk space is low.
-    pub(crate) disk: Disk,
     /// When the stored messages arrived.
     pub(crate) ages: MessageAges,
     /// What this node has observed of the shared subscriptions.
@@ -65,33 +47,10 @@ pub(crate) struct Broker {
     /// If set, the reason why this process must exit immediately and not be restarted unchanged.
     pub(crate) fatal_error: OnceLock<String>,
     pub(crate) cluster: Arc<Cluster>,
+    pub(crate) resources: Arc<Resources>,
 }
 
 impl Broker {
-    /// Applies new limits to subsequent CONNECTs, retained messages, buffers and persistent queues.
-    /// Existing connections keep the other limits that they started with.
-    pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
-        if *self.cluster.limits() == *limits {
-            return;
-        }
-        self.cluster.limits.send_replace(Arc::new(limits.clone()));
-        self.overload.set_limits(limits);
-        let buffers_max = usize::try_from(limits.buffers_max_bytes).unwrap_or(usize::MAX);
-        self.pressure.budget.set_max(buffers_max);
-    }
-
-    /// Returns whether an outbox exceeds its size limit, in which case publishers must wait.
-    pub(crate) fn is_outbox_full(&self) -> bool {
-        *self.outbox_full.borrow()
-    }
-
-    /// Waits until no outbox is full. Cancel-safe.
-    pub(crate) async fn outbox_ready(&self) {
-        let mut outbox_full = self.outbox_full.subscribe();
-        // The sender lives as long as the broker.
-        drop(outbox_full.wait_for(|full| !full).await);
-    }
-
     /// Makes every connection check its credentials again.
     pub(crate) fn recheck_access(&self) {
         self.cluster

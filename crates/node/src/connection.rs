@@ -264,7 +264,7 @@ impl Connection {
 
     /// Returns the most bytes of deliveries in the output buffer, and separately of responses.
     fn output_limit(&self) -> usize {
-        match self.broker.pressure.budget.is_tight() {
+        match self.broker.resources.pressure.budget.is_tight() {
             true => OUT_BYTES_HIGH_TIGHT.min(Threshold::OutputBytes.get()),
             false => Threshold::OutputBytes.get(),
         }

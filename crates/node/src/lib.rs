@@ -20,6 +20,7 @@ mod listener;
 mod metrics;
 mod open_files;
 mod reload;
+mod resources;
 mod server;
 mod signals;
 mod sink;

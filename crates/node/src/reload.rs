@@ -188,7 +188,7 @@ impl Reloader {
         if let Some((secret, new)) = secret.zip(new_secret) {
             secret.rotate(&new);
         }
-        self.broker.set_limits(&config.limits);
+        self.broker.resources.set_limits(&config.limits);
         if let Err(reason) = logging::set_level(&config.log.level) {
             tracing::debug!(%reason, "cannot change the log level");
         }

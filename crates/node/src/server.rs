@@ -15,7 +15,6 @@ use raft_store::{
     Shards, Store,
 };
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
@@ -31,7 +30,6 @@ use crate::base::data_dir::DataDir;
 use crate::base::{clock, ticks};
 use crate::broker::Broker;
 use crate::cluster::bridges::Bridges;
-use crate::cluster::disk::{self, Disk};
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::drain::Drain;
 use crate::cluster::epochs::record_epochs;
@@ -41,24 +39,20 @@ use crate::cluster::histories::{self, Histories};
 use crate::cluster::join::JoinCheck;
 use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::overload::{self, Overload};
 use crate::cluster::peers::PeerService;
-use crate::cluster::progress::{self, Stalls};
 use crate::cluster::provider_keys::{self, ProviderKeys};
-use crate::cluster::responsiveness::Responsiveness;
 use crate::cluster::sinks::Sinks;
 use crate::cluster::upgrade::Upgrade;
 use crate::cluster::{
     Cluster, failure_detection, first_user, heartbeat, incarnations, leader_duties,
-    members as membership, message_expiry, outbox, partitions, peer_probe, slow_subscribers, steps,
-    wills,
+    members as membership, message_expiry, outbox, partitions, peer_probe, steps, wills,
 };
 use crate::config::{Config, logging};
-use crate::delivery::pressure::Pressure;
 use crate::error::StartError;
 use crate::listener::{Listener, listen};
 use crate::metrics::{count, history};
 use crate::open_files::ClientFiles;
+use crate::resources::Resources;
 use crate::trace::{Collector, Exporter};
 use crate::transport::TlsStore;
 use crate::{bridge, identity_of, reload, sink};
@@ -291,16 +285,9 @@ impl Server {
         self.tasks.spawn(record_epochs(Arc::clone(&broker.cluster)));
         self.tasks
             .spawn(readiness::watch_health(Arc::clone(broker)));
-        self.tasks
-            .spawn(slow_subscribers::relieve(Arc::clone(broker)));
-        self.tasks.spawn(overload::watch_memory(Arc::clone(broker)));
-        self.tasks
-            .spawn(overload::pace_connects(Arc::clone(broker)));
         self.tasks.spawn(gauges::run(Arc::clone(broker)));
-        self.tasks.spawn(disk::watch(Arc::clone(broker)));
         self.tasks.spawn(sys_topics::run(Arc::clone(broker)));
         self.tasks.spawn(history::run());
-        self.tasks.spawn(progress::watch(Arc::clone(broker)));
         self.tasks.spawn(logins.run());
         self.tasks.spawn(provider_keys::run(Arc::clone(broker)));
         self.tasks
@@ -308,6 +295,7 @@ impl Server {
         self.tasks
             .spawn(first_user::warn_without_rules(Arc::clone(broker)));
         self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
+        broker.resources.spawn(&mut self.tasks);
         self.spawn_bridges_and_sinks();
     }
 
@@ -342,7 +330,6 @@ impl Server {
         }
         groups::spawn(broker, &mut self.tasks);
         self.tasks.spawn(outbox::report_taken(Arc::clone(broker)));
-        self.tasks.spawn(outbox::watch_bound(Arc::clone(broker)));
     }
 
     /// Returns the shared state of the node.
@@ -403,9 +390,9 @@ fn broker(
 ) -> Arc<Broker> {
     let cluster = Arc::new(Cluster::new(config, shards, dispatch, health));
     let config = Arc::clone(&cluster.config);
-    let buffers_max = usize::try_from(config.limits.buffers_max_bytes).unwrap_or(usize::MAX);
-    let overload = Overload::new(&config.limits, config.mqtt.connect_timeout);
+    let resources = Arc::new(Resources::new(&cluster));
     Arc::new(Broker {
+        resources,
         config,
         cluster,
         histories: Histories::default(),
@@ -414,15 +401,9 @@ fn broker(
         sinks: Sinks::default(),
         ages: MessageAges::default(),
         groups: Groups::default(),
-        pressure: Pressure::new(buffers_max),
-        overload,
-        outbox_full: watch::Sender::new(false),
         logins: Logins::new(),
         tls,
         drain,
-        responsiveness: Responsiveness::default(),
-        stalls: Stalls::default(),
-        disk: Disk::default(),
         upgrade: Upgrade::default(),
         fatal_error: OnceLock::new(),
     })

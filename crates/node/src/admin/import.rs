@@ -24,11 +24,11 @@ use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::base::printable::shortened;
 use crate::broker::Broker;
 use crate::cluster::bridges;
-use crate::cluster::overload::{self, SessionKind};
 use crate::cluster::proposal::propose;
 use crate::cluster::settings::Wanted;
 use crate::config::{Direction, QueueStorage};
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::resources::overload::{self, SessionKind};
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other
 /// clients.
@@ -347,11 +347,11 @@ fn identifier(value: u32) -> Result<SubscriptionIdentifier, Problem> {
 
 /// Checks that the cluster has capacity for the session.
 pub(super) fn admit(broker: &Broker, client_id: &ClientId) -> Result<(), Problem> {
-    if let Some(resource) = broker.shortage(SessionKind::Hosted) {
+    if let Some(resource) = broker.resources.shortage(SessionKind::Hosted) {
         resource.count_rejection(overload::Request::Import);
         return Err(Problem::conflict(resource.advice()));
     }
-    if broker.admit_session(client_id).is_err() {
+    if broker.resources.admit_session(client_id).is_err() {
         return Err(Problem::conflict(
             "the cluster has reached limits.sessions_max: raise the limit",
         ));

@@ -26,7 +26,6 @@ use crate::api::problem::ProblemCode;
 use crate::base::clock;
 use crate::broker::Broker;
 use crate::cluster::forwarding::forwarded;
-use crate::cluster::overload::is_stored;
 use crate::cluster::proposal::propose;
 use crate::config::MqttConfig;
 use crate::delivery::backlog::LiveLimits;
@@ -37,6 +36,7 @@ use crate::delivery::routes::Routes;
 use crate::delivery::shared::{ShareResult, SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::SharedRoute;
 use crate::delivery::waiter::{CommandWaiter, LiveWaiter};
+use crate::resources::overload::is_stored;
 
 /// The prefix of the client IDs under which the admin API publishes.
 pub(super) const PUBLISHER: &str = reserved::ADMIN;
@@ -217,7 +217,10 @@ async fn forward(
     let route = || local.routes.route(&publisher, message);
     // Routing advances the rotation of a shared subscription, so the result is reused.
     let mut routes = None;
-    if let Err(resource) = broker.admit_message(message, || is_stored(routes.insert(route()))) {
+    if let Err(resource) = broker
+        .resources
+        .admit_message(message, || is_stored(routes.insert(route())))
+    {
         let detail = format!("the message was not published: {}", resource.advice());
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     }
@@ -234,7 +237,7 @@ async fn forward(
         messages_max: 1,
         bytes_max: 1,
     };
-    let mailbox = Arc::new(Mailbox::new(limits, &broker.pressure));
+    let mailbox = Arc::new(Mailbox::new(limits, &broker.resources.pressure));
     let mut sending = Sending {
         broker,
         local,

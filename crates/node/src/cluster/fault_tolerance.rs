@@ -77,7 +77,7 @@ impl Broker {
         let is_available = |node: &NodeId| {
             let responds = if *node == self.cluster.node {
                 self.cluster.liveness.lease.is_held()
-                    && !self.is_impaired()
+                    && !self.resources.is_impaired()
                     && self.drain.stage() == Stage::Serving
             } else {
                 !self.cluster.liveness.heard.reachable_for(*node).is_zero()

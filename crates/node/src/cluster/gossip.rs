@@ -24,8 +24,8 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
             leader: id.leader,
             index: id.index,
         });
-    let is_impaired = broker.is_impaired();
-    let round_trip = broker.responsiveness.majority_round_trip();
+    let is_impaired = broker.resources.is_impaired();
+    let round_trip = broker.resources.responsiveness.majority_round_trip();
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX).max(1);
     Gossip {
         is_impaired,
@@ -47,17 +47,17 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
             .map(report_to_proto)
             .collect(),
         serving: broker.cluster.leased().map(|_| Serving {
-            has_capacity: !broker.is_under_pressure()
+            has_capacity: !broker.resources.is_under_pressure()
                 && broker.cluster.health.is_ready()
                 && !is_impaired
-                && broker.stalls.acknowledges(),
+                && broker.resources.stalls.acknowledges(),
             applied_index: broker
                 .cluster
                 .shards
                 .iter()
                 .map(Shard::applied_index)
                 .collect(),
-            disk_share_bytes: broker.disk.queue_share_bytes(),
+            disk_share_bytes: broker.resources.disk.queue_share_bytes(),
         }),
     }
 }

@@ -122,6 +122,7 @@ async fn beat(
         }
     };
     broker
+        .resources
         .responsiveness
         .record(peer, clock::now().saturating_sub(sent));
     let is_starting = reply.incarnation == 0;

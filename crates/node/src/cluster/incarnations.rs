@@ -41,7 +41,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             &broker.cluster.dispatch.routes,
             (broker.cluster.shards.count(), &broker.config.cluster.name),
             &broker.cluster.forwarder,
-            &broker.pressure.budget,
+            &broker.resources.pressure.budget,
         );
         broker.cluster.liveness.lease.reset();
         broker

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::model::command;
-use raft_store::{Command, Machine, OutboxTarget, ProposerId, Response, Shard, ShardId};
+use raft_store::{Command, OutboxTarget, ProposerId, Response, Shard, ShardId};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::base::thresholds::Threshold;
 use crate::base::ticks;
 use crate::broker::Broker;
 use crate::delivery::waiter::CommandWaiter;
@@ -29,8 +28,6 @@ const TRIM_DELAY: Duration = Duration::from_millis(100);
 const UNTRIMMED_ITEMS_MAX: u64 = 4096;
 /// Interval at which an idle outbox is polled.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval at which [`Threshold::OutboxBytes`] is checked. What arrives within it can exceed that.
-const LIMIT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval at which this node reports its taken items to each shard.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -184,30 +181,6 @@ fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<
     let ended = source.with_machine(|machine| machine.ended_among(live));
     let declare = |(node, incarnation)| Command::NodeDown { node, incarnation };
     ended.into_iter().map(declare).collect()
-}
-
-/// Monitors the outboxes and pending fan-outs of the local replicas. Above the limit, every PUBLISH
-/// waits. Messages that wait for the members of a group do not count, or a few slow groups would pause
-/// all publishers; the leader assigns them only as fast as the members take them.
-pub(crate) async fn watch_bound(broker: Arc<Broker>) {
-    loop {
-        let largest = |size: fn(&Machine) -> u64| {
-            let sizes = broker
-                .cluster
-                .shards
-                .iter()
-                .map(|shard| shard.with_machine(size));
-            sizes.max().unwrap_or(0)
-        };
-        let fan_out_bytes = largest(Machine::fan_out_bytes);
-        broker.overload.set_fan_out_bytes(fan_out_bytes);
-        let full = largest(Machine::outbox_transit_bytes).max(fan_out_bytes)
-            > Threshold::OutboxBytes.get_u64();
-        broker
-            .outbox_full
-            .send_if_modified(|known| std::mem::replace(known, full) != full);
-        ticks::pause(LIMIT_CHECK_INTERVAL).await;
-    }
 }
 
 /// Periodically reports to each shard which items the current incarnation has taken.

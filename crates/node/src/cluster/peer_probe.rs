@@ -256,7 +256,7 @@ impl ProbeState {
     /// Checks that a peer that responds to heartbeats also accepts a new connection.
     async fn redial(&mut self, broker: &Broker) {
         let peer = self.peer;
-        let round_trip = broker.responsiveness.round_trip(peer);
+        let round_trip = broker.resources.responsiveness.round_trip(peer);
         let is_near = round_trip.is_some_and(|round_trip| round_trip <= REDIAL_ROUND_TRIP_MAX);
         let is_due = self.redial_failures > 0 || self.redialed.elapsed() >= REDIAL_INTERVAL;
         let mut error = None;

@@ -18,7 +18,7 @@ pub(crate) async fn log_queue_limits(broker: &Broker, shard: ShardId) {
     let logged_share = logged.and_then(|logged| logged.disk_share_bytes);
     let reported = |node| {
         if node == broker.cluster.node {
-            return Some(broker.disk.queue_share_bytes()).filter(|share| *share > 0);
+            return Some(broker.resources.disk.queue_share_bytes()).filter(|share| *share > 0);
         }
         broker.cluster.reports.disk_share(node)
     };

@@ -63,7 +63,7 @@ pub(crate) async fn purge_in(
         messages_max: 1,
         bytes_max: 1,
     };
-    let mailbox = Arc::new(Mailbox::new(limits, &broker.pressure));
+    let mailbox = Arc::new(Mailbox::new(limits, &broker.resources.pressure));
     let connection = local.registry.open(&mailbox);
     let ended = end_session(local, shard, view, local.holder(connection)).await;
     local.registry.close(connection);

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout_at};
 use crate::access::will_author::{self, WillDenied};
 use crate::base::ticks;
 use crate::broker::Broker;
-use crate::cluster::{overload, presence};
+use crate::cluster::presence;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::outbox_targets::{incarnations, shared_targets};
 use crate::delivery::routes::Routes;
@@ -25,6 +25,7 @@ use crate::delivery::shared_choice::GroupTarget;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::losses::{self, Direction, Loss};
 use crate::metrics::count::{self};
+use crate::resources::overload;
 
 /// Interval at which a leader checks for wills whose delay has expired. Wills without a delay are
 /// handled immediately.
@@ -127,7 +128,7 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         };
         let mut routes = local.routes.route(&will.client_id, &will.message);
         let skips_queues =
-            broker.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos);
+            broker.resources.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos);
         if skips_queues {
             losses.push((commands.len(), will, None));
         }
@@ -206,7 +207,7 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Ret
     let mut by_shard: BTreeMap<ShardId, Vec<&DueWill>> = BTreeMap::new();
     let mut stored = BTreeMap::new();
     for will in due.iter().filter(|will| is_stored(broker, will)) {
-        if let Err(exhausted) = broker.admit_retained_will(&will.message) {
+        if let Err(exhausted) = broker.resources.admit_retained_will(&will.message) {
             record_loss(will, exhausted.loss_cause());
             stored.insert(will.epoch, Retention::None);
             continue;

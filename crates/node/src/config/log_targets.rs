@@ -29,7 +29,7 @@ const KEPT: &[(&str, &str)] = &[
     ("node::bridge::subscriber", "node::bridge::passage"),
     ("node::cli::execute", "holdfast"),
     ("node::cluster::bridges", "node::bridge::passage"),
-    ("node::cluster::disk", "node::disk"),
+    ("node::resources::disk", "node::disk"),
     ("node::cluster::dispatch", "node::dispatch"),
     ("node::cluster::drain", "node::drain"),
     ("node::cluster::failure_detection", "node::members"),
@@ -43,10 +43,10 @@ const KEPT: &[(&str, &str)] = &[
     ("liveness::lease", "node::lease"),
     ("node::cluster::session_purge", "node::admin::sessions"),
     ("node::cluster::outbox", "node::outbox"),
-    ("node::cluster::overload", "node::overload"),
+    ("node::resources::overload", "node::overload"),
     ("node::cluster::peer_probe", "node::cluster::lookout"),
     ("node::cluster::peers", "node::peers"),
-    ("node::cluster::slow_subscribers", "node::pressure"),
+    ("node::resources::slow_subscribers", "node::pressure"),
     ("node::cluster::wills", "node::wills"),
     ("node::connection::client", "node::connection::withheld"),
     ("node::connection::connect", "node::connect"),
@@ -118,6 +118,11 @@ const KEPT: &[(&str, &str)] = &[
         "raft_store::security::refusals",
     ),
     ("node::cluster::first_user", "node::cluster::settings"),
+    ("node::resources::progress", "node::cluster::progress"),
+    (
+        "node::resources::responsiveness",
+        "node::cluster::responsiveness",
+    ),
 ];
 
 /// Returns the log target of a module.

@@ -144,8 +144,9 @@ impl Connection {
             // Until a packet waits, only a read shows whether the client is still there.
             Some(_) => input_bytes == 0,
         };
-        let is_full =
-            || input_bytes >= INPUT_BYTES_FULL_MAX && self.broker.pressure.budget.is_full();
+        let is_full = || {
+            input_bytes >= INPUT_BYTES_FULL_MAX && self.broker.resources.pressure.budget.is_full()
+        };
         let limited = is_full().then_some(Blocked::Buffers);
         let limited = wants_input
             .then(|| self.paused_until().map(Blocked::Rate).or(limited))
@@ -182,7 +183,7 @@ impl Connection {
         let may_wait = || {
             self.gate.waits_for.is_some()
                 || self.subscriptions.is_full()
-                || self.broker.is_outbox_full()
+                || self.broker.resources.is_outbox_full()
         };
         if input_bytes < PAUSED_READ_BYTES && may_wait() {
             return PAUSED_READ_BYTES;
@@ -220,7 +221,7 @@ impl Connection {
             has_many_publishes: self.publishes.is_full(config),
             full_for_all,
             full_for_publish,
-            is_outbox_full: self.broker.is_outbox_full(),
+            is_outbox_full: self.broker.resources.is_outbox_full(),
             has_no_lease: !self.broker.cluster.liveness.lease.is_held(),
         };
         let blocked = intake::decide(self.wire.peek(), &state);

@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use crate::access::refused::Refused;
 use crate::access::sys_topics;
-use crate::cluster::overload::Resource;
 use crate::config::MqttConfig;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
 use crate::metrics::causes::{LossCause, RejectCause};
+use crate::resources::overload::Resource;
 
 /// How long a stalled client may consume its backlog before it is disconnected.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);

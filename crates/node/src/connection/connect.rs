@@ -47,7 +47,7 @@ pub(crate) async fn accept(
     deadline: Instant,
 ) -> Option<Connection> {
     let decoder = Decoder::from_client(packet_limits(&broker));
-    let wire = Wire::new(transport, decoder, &broker.pressure.budget);
+    let wire = Wire::new(transport, decoder, &broker.resources.pressure.budget);
     let (mut wire, packet) = first_packet(wire, &origin, deadline).await?;
     let connect: &Connect = &packet;
     let arrival = Arrival::new(&broker, connect, origin.since, deadline);
@@ -218,7 +218,10 @@ async fn open(
         Ok(local) => local,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
-    let mailbox = Arc::new(Mailbox::new(live_limits(&broker), &broker.pressure));
+    let mailbox = Arc::new(Mailbox::new(
+        live_limits(&broker),
+        &broker.resources.pressure,
+    ));
     let connection = local.registry.open(&mailbox);
     let holder = local.holder(connection);
     if negotiated.assigned

@@ -359,7 +359,10 @@ impl Connection {
                 return false;
             }
         }
-        let (budget, client_id) = (&self.broker.pressure.budget, self.client.client_id.as_str());
+        let (budget, client_id) = (
+            &self.broker.resources.pressure.budget,
+            self.client.client_id.as_str(),
+        );
         if let Err(error) = self.wire.output.publish(&header, message, version, budget) {
             tracing::error!(client_id, %error, "failed to encode PUBLISH");
             return false;

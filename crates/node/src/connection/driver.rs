@@ -143,7 +143,7 @@ fn relief<'a>(
             let link = local.links.get(&peer);
             link.map(|link| async move { link.received(sent).await }.boxed())
         }
-        Some(Blocked::Outbox) => Some(broker.outbox_ready().boxed()),
+        Some(Blocked::Outbox) => Some(broker.resources.outbox_ready().boxed()),
         Some(Blocked::FormerWills) => Some(wills.boxed()),
         Some(_) | None => None,
     })

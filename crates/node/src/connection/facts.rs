@@ -65,7 +65,7 @@ impl Facts for ConnectionFacts<'_> {
     fn bounds(&self) -> Bounds {
         let limits = self.mailbox.limits();
         let messages = limits.messages_max / HELD_SHARE_DIVISOR;
-        let bytes = match self.broker.pressure.budget.is_tight() {
+        let bytes = match self.broker.resources.pressure.budget.is_tight() {
             true => 0,
             false => HELD_BYTES_MAX.min(limits.bytes_max / HELD_SHARE_DIVISOR),
         };

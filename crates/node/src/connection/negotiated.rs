@@ -92,7 +92,7 @@ impl Negotiated {
         };
         negotiated.check_connack(broker, connect)?;
         if !origin.is_bridge {
-            broker.admit_session(&negotiated.client_id)?;
+            broker.resources.admit_session(&negotiated.client_id)?;
         }
         Ok(negotiated)
     }

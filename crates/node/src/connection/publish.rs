@@ -8,7 +8,6 @@ use raft_store::{Command, NodeId, Response, ShardId, encode_message};
 use session::{Input, Output};
 
 use crate::base::clock;
-use crate::cluster::overload::is_stored;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::pending::{PendingPublish, in_flight_bytes};
@@ -25,6 +24,7 @@ use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::LossCause;
 use crate::metrics::{count, rates};
+use crate::resources::overload::is_stored;
 use crate::trace;
 
 impl Connection {
@@ -77,7 +77,7 @@ impl Connection {
         // Routing advances the rotation of a shared subscription, so the result is reused.
         let mut routes = None;
         let is_queued = || is_stored(routes.insert(self.route(&message)));
-        if let Err(resource) = self.broker.admit_message(&message, is_queued) {
+        if let Err(resource) = self.broker.resources.admit_message(&message, is_queued) {
             return self.reject_for_shortage(packet_id, &message, resource);
         }
         if message.retain && !self.broker.cluster.logs_messages() {

@@ -7,11 +7,11 @@ use codec::PacketType;
 use tokio::time::{Instant, sleep_until};
 
 use crate::base::token_bucket::TokenBucket;
-use crate::cluster::overload::Paced;
 use crate::config::LimitsConfig;
 use crate::connection::Connection;
 use crate::connection::wire::READ_BYTES_MAX;
 use crate::metrics::count;
+use crate::resources::overload::Paced;
 
 /// A client over its byte rate is read again when it has earned 1/20 of a second's allowance.
 /// Reading each byte as soon as it is allowed would cost one system call per byte.
@@ -124,6 +124,7 @@ impl Connection {
             SubscribeSlot::None => {
                 let count = self.subscriptions_in_next_packet().unwrap_or(0);
                 self.broker
+                    .resources
                     .overload
                     .subscriptions
                     .reserve(Paced::Change, count)
@@ -140,6 +141,7 @@ impl Connection {
         let count = self.session_store.subscription_count();
         if let Some(start) = self
             .broker
+            .resources
             .overload
             .subscriptions
             .reserve(Paced::Close, count)

@@ -19,7 +19,6 @@ use crate::access::acl::Grant;
 use crate::api::activity::RefusedAction;
 use crate::base::clock;
 use crate::base::warning_limit::WarningLimit;
-use crate::cluster::overload::{Request, SessionKind};
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::end::End;
 use crate::connection::refusal::{NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS};
@@ -28,6 +27,7 @@ use crate::connection::session_store::SessionStore;
 use crate::connection::{Connection, reason_string};
 use crate::metrics::causes::{LossCause, Row};
 use crate::metrics::count::{self, AclAction};
+use crate::resources::overload::{Request, SessionKind};
 
 mod created;
 mod pending;
@@ -271,15 +271,16 @@ impl Connection {
             SessionStore::Transient(_) => SessionKind::Transient,
         };
         let restorable = self.subscriptions.restorable;
-        let shortage = self.broker.shortage(kind);
+        let shortage = self.broker.resources.shortage(kind);
         if let Some(resource) = shortage.filter(|_| !self.client.origin.is_bridge) {
             let exists = match &self.session_store {
-                SessionStore::Hosted(_) => {
-                    self.broker.has_subscription(&self.client.client_id, filter)
-                }
+                SessionStore::Hosted(_) => self
+                    .broker
+                    .resources
+                    .has_subscription(&self.client.client_id, filter),
                 SessionStore::Transient(session) => session.subscription(filter).is_some(),
             };
-            let is_restored = restorable > 0 && self.broker.admits_restoring(kind);
+            let is_restored = restorable > 0 && self.broker.resources.admits_restoring(kind);
             // Each repetition would add a read that waits for the client.
             if self.retained.is_requested(filter) || !(exists || is_restored) {
                 resource.count_rejection(Request::Subscription);

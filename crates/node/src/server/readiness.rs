@@ -36,12 +36,12 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
                 .dispatch
                 .set_leads(shard.id(), shard.is_leader());
         }
-        broker.update_responsiveness();
+        broker.resources.update_responsiveness();
         count::quorum_critical(broker.quorum_critical().is_some());
         let fresh = broker.config.cluster.link_timeout();
         let has_alternative = broker.cluster.reports.has_peer_with_capacity(fresh);
         broker.cluster.health.set_has_alternative(has_alternative);
-        if broker.overload.is_memory_low() {
+        if broker.resources.overload.is_memory_low() {
             broker.cluster.health.fail(
                 Check::Memory,
                 "memory usage exceeds limits.memory_high: new sessions are rejected",

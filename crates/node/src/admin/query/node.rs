@@ -66,10 +66,10 @@ pub(super) fn report(broker: &Broker) -> Node {
         certificates: certificates(broker),
         settings: shared_settings(broker),
         links: links(broker),
-        slow_fsync_ms: (broker.responsiveness.slow_write())
+        slow_fsync_ms: (broker.resources.responsiveness.slow_write())
             .map(|write| u64::try_from(write.as_millis()).unwrap_or(u64::MAX)),
         group_members: broker.groups.local_members(),
-        stalled_subscribers: broker.stalls.subscribers(),
+        stalled_subscribers: broker.resources.stalls.subscribers(),
         bridges: bridges::report(broker),
         sinks: sinks::report(broker),
         other: UnknownFields::new(),
@@ -163,7 +163,7 @@ fn replica_status(status: &ShardStatus) -> ReplicaStatus {
 fn links(broker: &Broker) -> Vec<Link> {
     let link = |peer: raft_store::NodeId| Link {
         node: peer.0,
-        round_trip_ms: (broker.responsiveness.round_trip(peer))
+        round_trip_ms: (broker.resources.responsiveness.round_trip(peer))
             .and_then(|round_trip| round_trip.as_millis().try_into().ok()),
         connect_error: broker.cluster.reports.connect_error(peer),
         other: UnknownFields::new(),

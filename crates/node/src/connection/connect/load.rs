@@ -8,12 +8,12 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::access::refused::Refused;
 use crate::broker::Broker;
-use crate::cluster::overload::{Paced, SessionKind, Ticket, TooLate};
 use crate::connection::enhanced_auth::Failure;
 use crate::connection::wire::{self, Wire};
 use crate::delivery::mailbox::Mailbox;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
+use crate::resources::overload::{Paced, SessionKind, Ticket, TooLate};
 use crate::transport::Origin;
 
 const RATE_EXCEEDED: Refused = Refused::of(RejectCause::ConnectRate);
@@ -33,10 +33,10 @@ pub(super) async fn wait_for_rate(
     broker.drain.admit().map_err(Failure::Refused)?;
     // Clients that will be rejected must not delay those that can drain a backlog. A node that is
     // not serving yet may not know their sessions.
-    if broker.is_under_pressure() && broker.cluster.serving().is_some() {
+    if broker.resources.is_under_pressure() && broker.cluster.serving().is_some() {
         check_pressure(broker, connect, origin).map_err(Failure::Refused)?;
     }
-    let admitted = match broker.overload.connects.join() {
+    let admitted = match broker.resources.overload.connects.join() {
         Ticket::Admitted => return Ok(()),
         Ticket::Rejected => return Err(Failure::Refused(RATE_EXCEEDED)),
         Ticket::Waiting(admitted) => admitted,
@@ -59,8 +59,11 @@ pub(in crate::connection) async fn wait_for_slot(
     client_id: &ClientId,
     deadline: Instant,
 ) -> Result<(), Refused> {
-    let count = broker.subscriptions_to_discard(client_id).unwrap_or(0);
-    let pace = &broker.overload.subscriptions;
+    let count = broker
+        .resources
+        .subscriptions_to_discard(client_id)
+        .unwrap_or(0);
+    let pace = &broker.resources.overload.subscriptions;
     let start = pace.reserve_by(Paced::Connect, count, Some(deadline));
     if let Some(start) = start.map_err(|TooLate| RATE_EXCEEDED)? {
         sleep_until(start).await;
@@ -75,7 +78,7 @@ pub(super) fn check_pressure(
     connect: &Connect,
     origin: &Origin,
 ) -> Result<(), Refused> {
-    if origin.is_bridge || !broker.is_under_pressure() {
+    if origin.is_bridge || !broker.resources.is_under_pressure() {
         return Ok(());
     }
     let is_persistent = match connect.version {
@@ -89,9 +92,13 @@ pub(super) fn check_pressure(
     };
     let client_id = ClientId::new(connect.client_id.as_str()).ok();
     if let Some(will) = &connect.will {
-        broker.admit_will(client_id.as_ref(), &will.message)?;
+        broker
+            .resources
+            .admit_will(client_id.as_ref(), &will.message)?;
     }
-    broker.admit_under_pressure(client_id.as_ref(), kind)
+    broker
+        .resources
+        .admit_under_pressure(client_id.as_ref(), kind)
 }
 
 /// While memory is exhausted, admits an authenticated client only if it shrinks the state.
@@ -101,14 +108,18 @@ pub(super) fn reserve(
     origin: &Origin,
     mailbox: &Arc<Mailbox>,
 ) -> Result<(), Refused> {
-    if origin.is_bridge || !broker.is_under_pressure() {
+    if origin.is_bridge || !broker.resources.is_under_pressure() {
         return Ok(());
     }
     let client_id = ClientId::new(connect.client_id.as_str());
     let Ok(client_id) = client_id else {
-        return broker.admit_under_pressure(None, SessionKind::Transient);
+        return broker
+            .resources
+            .admit_under_pressure(None, SessionKind::Transient);
     };
-    broker.admit_to_reserve(&client_id, connect.clean_start, mailbox)
+    broker
+        .resources
+        .admit_to_reserve(&client_id, connect.clean_start, mailbox)
 }
 
 /// Returns the number of subscriptions of the session that the CONNECT discards, if it discards one.
@@ -116,7 +127,7 @@ pub(super) fn discarded(broker: &Broker, connect: &Connect, client_id: &ClientId
     if !connect.clean_start {
         return None;
     }
-    broker.subscriptions_to_discard(client_id)
+    broker.resources.subscriptions_to_discard(client_id)
 }
 
 /// Completes if the client closes the connection without having sent anything after CONNECT. A

@@ -44,7 +44,12 @@ impl Connection {
         };
         let permits = self.subscriptions.permits.get_or_insert_default();
         let request = permits.next.get_mut().get_or_insert_with(|| {
-            let permit = self.broker.overload.subscription_permits.acquire(count);
+            let permit = self
+                .broker
+                .resources
+                .overload
+                .subscription_permits
+                .acquire(count);
             maybe_done(unconstrained(permit).boxed())
         });
         let waker = Waker::from(Arc::clone(&self.mailbox));

@@ -10,12 +10,12 @@ use raft_store::{CloseReason, Machine};
 
 use super::level::Level;
 use crate::access::refused::Refused;
-use crate::broker::Broker;
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::metrics::causes::{CloseCause, LossCause, RejectCause};
 use crate::metrics::count;
+use crate::resources::Resources;
 
 /// The number of connections that are admitted while memory is exhausted.
 const RESERVE_MAX: usize = 256;
@@ -161,7 +161,7 @@ pub(crate) fn is_stored(routes: &Routes) -> bool {
     routes.is_queued || routes.shared.iter().any(is_shard)
 }
 
-impl Broker {
+impl Resources {
     /// Returns the resource that is too short for a new session or subscription of this kind.
     pub(crate) fn shortage(&self, kind: SessionKind) -> Option<Resource> {
         if self.overload.is_memory_low() {

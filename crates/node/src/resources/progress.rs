@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use raft_store::ConnectionId;
 
 use crate::base::ticks::{self, Rest};
-use crate::broker::Broker;
 use crate::cluster::health::Check;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::progress::Mark;
 use crate::metrics::count;
+use crate::resources::Resources;
 
 /// A connection is stalled once it has waited this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
@@ -75,20 +75,21 @@ impl<M: PartialEq> Waiting<M> {
 }
 
 /// Checks the local connections until the node stops.
-pub(crate) async fn watch(broker: Arc<Broker>) {
+pub(crate) async fn watch(resources: Arc<Resources>) {
     let (mut publishing, mut receiving) = (Waiting(BTreeMap::new()), Waiting(BTreeMap::new()));
     loop {
         let (mut publishers, mut subscribers) = (Vec::new(), Vec::new());
         let mut spent = Duration::ZERO;
         // Without a lease everything waits, which its own check reports.
-        let local = broker.cluster.serving();
+        let local = resources.cluster.serving();
         if let Some(local) = &local {
             for turn in local.registry.mailboxes().chunks(TURN_CONNECTIONS) {
                 let began = Instant::now();
                 for (id, mailbox) in turn {
                     publishers.extend(mailbox.progress.publishing().map(|mark| (*id, mark)));
-                    subscribers
-                        .extend(backlog_mark(&broker, local, *id, mailbox).map(|mark| (*id, mark)));
+                    subscribers.extend(
+                        backlog_mark(&resources, local, *id, mailbox).map(|mark| (*id, mark)),
+                    );
                 }
                 spent += began.elapsed();
                 tokio::task::yield_now().await;
@@ -99,7 +100,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
             publishing.update(publishers, now),
             receiving.update(subscribers, now),
         );
-        report(&broker, local.as_deref(), stalled);
+        report(&resources, local.as_deref(), stalled);
         ticks::pause(CHECK_INTERVAL.max(REST.after(spent))).await;
     }
 }
@@ -107,7 +108,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
 /// Returns a mark if a connection is due a message and its session has one. The position of the
 /// oldest message in flight shows the progress of messages that are dropped instead of sent.
 fn backlog_mark(
-    broker: &Broker,
+    resources: &Resources,
     local: &LocalIncarnation,
     connection: ConnectionId,
     mailbox: &Mailbox,
@@ -117,10 +118,10 @@ fn backlog_mark(
     if !is_hosted {
         return Some((mark, None));
     }
-    let shard = broker
+    let shard = resources
         .cluster
         .shards
-        .shard(broker.cluster.shard_of(&client_id))?;
+        .shard(resources.cluster.shard_of(&client_id))?;
     shard.with_machine(|machine| {
         let has_unsent = machine.backlog_len(&client_id) > mailbox.traffic.in_flight();
         has_unsent.then(|| (mark, machine.oldest_in_flight(&client_id)))
@@ -128,20 +129,20 @@ fn backlog_mark(
 }
 
 fn report(
-    broker: &Broker,
+    resources: &Resources,
     local: Option<&LocalIncarnation>,
     (publishers, subscribers): (Vec<ConnectionId>, Vec<ConnectionId>),
 ) {
     count::stalls::stalled(publishers.len(), subscribers.len());
     let name = |id: &ConnectionId| Some(local?.registry.client(*id)?.0.as_str().to_owned());
     if publishers.is_empty() {
-        broker.cluster.health.pass(Check::Progress);
+        resources.cluster.health.pass(Check::Progress);
     } else {
         let example = publishers.iter().find_map(name).unwrap_or_default();
         let seconds = STALLED_AFTER.as_secs();
         let reason =
             format!("client {example:?} has waited more than {seconds} s for an acknowledgement");
-        broker.cluster.health.fail(Check::Progress, &reason);
+        resources.cluster.health.fail(Check::Progress, &reason);
     }
     let found = Found {
         publishers: publishers.len(),
@@ -151,7 +152,7 @@ fn report(
             .take(REPORTED_MAX)
             .collect(),
     };
-    let before = std::mem::replace(&mut *broker.stalls.0.lock(), found);
+    let before = std::mem::replace(&mut *resources.stalls.0.lock(), found);
     if before.subscribers.is_empty()
         && let Some(client_id) = subscribers.iter().find_map(name)
     {

@@ -20,11 +20,11 @@ use raft_store::{Command, NodeId, ShardId};
 
 use self::writes::Writes;
 use crate::base::clock;
-use crate::broker::Broker;
 use crate::cluster::disk_speed::{is_stalled, slow_write};
 use crate::cluster::health::Check;
 use crate::cluster::migration;
 use crate::delivery::waiter::CommandWaiter;
+use crate::resources::Resources;
 
 /// A round trip or write is the shortest of this period, so that load does not count as slowness.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(4);
@@ -177,7 +177,7 @@ impl Responsiveness {
     }
 }
 
-impl Broker {
+impl Resources {
     /// Returns whether a majority cannot depend on this node, although it may respond.
     pub(crate) fn is_impaired(&self) -> bool {
         let has_lost_lease =
@@ -187,7 +187,7 @@ impl Broker {
 
     /// Judges this node anew, and applies the result to leadership, batching and readiness.
     pub(crate) fn update_responsiveness(&self) {
-        let (members, cluster) = (self.cluster.members(), &self.config.cluster);
+        let (members, cluster) = (self.cluster.members(), &self.cluster.config.cluster);
         let peers = members.counted().filter(|node| *node != self.cluster.node);
         let mut round_trips: Vec<_> = peers
             .filter_map(|peer| self.responsiveness.round_trip(peer))

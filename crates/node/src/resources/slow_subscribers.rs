@@ -7,9 +7,9 @@ use std::time::Duration;
 use raft_store::CloseReason;
 
 use crate::base::ticks;
-use crate::broker::Broker;
 use crate::delivery::mailbox::Mail;
 use crate::metrics::count;
+use crate::resources::Resources;
 
 /// Interval between checks of slow subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -19,31 +19,31 @@ const CLOSES_PER_CHECK_MAX: usize = 64;
 const HELD_BYTES_MIN: usize = 16 * 1024;
 
 /// Monitors slow subscribers and the buffer budget until the node stops.
-pub(crate) async fn relieve(broker: Arc<Broker>) {
+pub(crate) async fn relieve(resources: Arc<Resources>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     let mut was_full = false;
     loop {
         tick.tick().await;
-        let pressure = &broker.pressure;
+        let pressure = &resources.pressure;
         pressure.look();
         count::buffers(pressure.budget.used());
         let is_full = pressure.budget.is_full();
         // Require two consecutive checks: data that is being sent may be gone by the second.
         if is_full && was_full {
-            close_largest(&broker);
+            close_largest(&resources);
         }
         was_full = is_full && !was_full;
     }
 }
 
 /// Closes the connections with the largest buffers until they cover the excess.
-fn close_largest(broker: &Broker) {
-    let Some(local) = broker.cluster.dispatch.incarnation() else {
+fn close_largest(resources: &Resources) {
+    let Some(local) = resources.cluster.dispatch.incarnation() else {
         return;
     };
     let mut held = local.registry.held_bytes();
     held.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-    let mut excess = broker.pressure.budget.excess();
+    let mut excess = resources.pressure.budget.excess();
     let mut closed = 0_u32;
     for (bytes, mailbox) in held.into_iter().take(CLOSES_PER_CHECK_MAX) {
         if excess == 0 || bytes < HELD_BYTES_MIN {
@@ -55,7 +55,7 @@ fn close_largest(broker: &Broker) {
     }
     tracing::warn!(
         closed,
-        used_bytes = broker.pressure.budget.used(),
+        used_bytes = resources.pressure.budget.used(),
         "limits.buffers_max_bytes reached; closing the connections with the largest buffers"
     );
 }

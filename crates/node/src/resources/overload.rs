@@ -25,10 +25,10 @@ use self::level::{Level, Thresholds, Usage};
 use self::subscription_pace::SubscriptionPace;
 use self::subscription_permits::SubscriptionPermits;
 use crate::base::{memory, ticks};
-use crate::broker::Broker;
 use crate::config::LimitsConfig;
 use crate::metrics::sums::SUMS;
 use crate::metrics::{self, count};
+use crate::resources::Resources;
 
 pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 pub(crate) use self::connect_queue::Ticket;
@@ -188,12 +188,12 @@ impl Overload {
 }
 
 /// Samples the memory until the node stops.
-pub(crate) async fn watch_memory(broker: Arc<Broker>) {
-    let overload = &broker.overload;
+pub(crate) async fn watch_memory(resources: Arc<Resources>) {
+    let overload = &resources.overload;
     let (mut release_due, mut cgroup_due) = (Instant::now(), Instant::now());
     loop {
         if Instant::now() >= cgroup_due {
-            overload.read_cgroup(&broker.cluster.limits());
+            overload.read_cgroup(&resources.cluster.limits());
             cgroup_due = Instant::now() + CGROUP_INTERVAL;
         }
         let thresholds = *overload.thresholds.lock();
@@ -216,6 +216,6 @@ pub(crate) async fn watch_memory(broker: Arc<Broker>) {
 }
 
 /// Admits waiting CONNECT packets at `limits.connect_rate` until the node stops.
-pub(crate) async fn pace_connects(broker: Arc<Broker>) {
-    broker.overload.connects.run().await;
+pub(crate) async fn pace_connects(resources: Arc<Resources>) {
+    resources.overload.connects.run().await;
 }

@@ -14,11 +14,11 @@ use self::usage::{DiskUsage, queue_share};
 use crate::base::file_system::FileSystem;
 use crate::base::thresholds::Threshold;
 use crate::base::ticks;
-use crate::broker::Broker;
 use crate::cluster::health::Check;
-use crate::cluster::overload::Resource;
 use crate::config::Config;
 use crate::metrics::count;
+use crate::resources::Resources;
+use crate::resources::overload::Resource;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Replaces [`POLL_INTERVAL`] after the usage has changed by [`FAST_CHANGE_DIVISOR`].
@@ -55,21 +55,21 @@ impl Disk {
 }
 
 /// Checks disk usage periodically until the node stops.
-pub(crate) async fn watch(broker: Arc<Broker>) {
-    warn_of_low_limit(&broker.config);
+pub(crate) async fn watch(resources: Arc<Resources>) {
+    warn_of_low_limit(&resources.cluster.config);
     let mut used_before = None;
     loop {
-        let measuring = Arc::clone(&broker);
+        let measuring = Arc::clone(&resources);
         let measured = tokio::task::spawn_blocking(move || {
-            let usage = DiskUsage::measure(&measuring.config.node.data_dir);
+            let usage = DiskUsage::measure(&measuring.cluster.config.node.data_dir);
             usage.map(|usage| (usage, measuring.cluster.shards.stored_bytes()))
         });
         let mut interval = POLL_INTERVAL;
         match measured.await {
             Ok(Ok((usage, stored))) => {
-                let usable = usage.usable(&broker.config.storage);
-                broker.update_queue_share(usable, stored);
-                broker.update_disk_state(usage);
+                let usable = usage.usable(&resources.cluster.config.storage);
+                resources.update_queue_share(usable, stored);
+                resources.update_disk_state(usage);
                 let change = usage.used.abs_diff(used_before.unwrap_or(usage.used));
                 used_before = Some(usage.used);
                 if change > usable / FAST_CHANGE_DIVISOR {
@@ -106,9 +106,9 @@ fn warn_of_low_limit(config: &Config) {
     }
 }
 
-impl Broker {
+impl Resources {
     fn update_queue_share(&self, usable: u64, (queued, other): (u64, u64)) {
-        let minimum = QUEUE_SHARE_BYTES_MIN.max(self.config.mqtt.max_packet_size.into());
+        let minimum = QUEUE_SHARE_BYTES_MIN.max(self.cluster.config.mqtt.max_packet_size.into());
         let share = queue_share(usable.saturating_sub(other), queued).max(minimum);
         let share = share.min(Threshold::DiskShareBytes.get_u64());
         self.disk.queue_share_bytes.store(share, Ordering::Relaxed);
@@ -116,7 +116,7 @@ impl Broker {
     }
 
     fn update_disk_state(&self, usage: DiskUsage) {
-        let (config, free) = (&self.config.storage, usage.disk.free);
+        let (config, free) = (&self.cluster.config.storage, usage.disk.free);
         count::disk(free, config.min_free(usage.disk.total));
         for (kind, bytes) in [
             ("log", usage.log),
