@@ -99,7 +99,7 @@ pub(crate) async fn run(broker: Arc<Broker>, bridge: Arc<BridgeConfig>) {
 
 /// Returns whether this node runs the bridge or sink of a session: it serves clients, and leads the shard.
 pub(crate) fn is_owner(broker: &Broker, client_id: &ClientId) -> bool {
-    let serves = broker.cluster.serving().is_some() && broker.drain.admit().is_ok();
+    let serves = broker.cluster.serving().is_some() && broker.membership.drain.admit().is_ok();
     serves && broker.cluster.leads(broker.cluster.shard_of(client_id))
 }
 

@@ -1,21 +1,19 @@
 //! The state that the tasks of a node share, and simple queries on it.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use crate::access::login_cache::Logins;
 use crate::access::will_author::WillCheck;
 use crate::access::{self, AccessPolicy};
 use crate::cluster::Cluster;
 use crate::cluster::bridges::Bridges;
-use crate::cluster::drain::Drain;
 use crate::cluster::groups::Groups;
-use crate::cluster::histories::Histories;
 use crate::cluster::message_ages::MessageAges;
 use crate::cluster::provider_keys::ProviderKeys;
 use crate::cluster::sinks::Sinks;
-use crate::cluster::upgrade::Upgrade;
 use crate::config::{AclRule, AuthConfig, Config};
 use crate::error::StartError;
+use crate::membership::Membership;
 use crate::resources::Resources;
 use crate::transport::TlsStore;
 
@@ -24,14 +22,10 @@ use crate::transport::TlsStore;
 pub(crate) struct Broker {
     /// The configuration that the node has started with.
     pub(crate) config: Arc<Config>,
-    /// Peers with a different history, and whether this node is excluded as a result.
-    pub(crate) histories: Histories,
     /// Logins in progress, and failed logins.
     pub(crate) logins: Logins,
     /// Certificates of the listeners and of the cluster port.
     pub(crate) tls: Arc<TlsStore>,
-    /// The drain state of this node.
-    pub(crate) drain: Drain,
     /// When the stored messages arrived.
     pub(crate) ages: MessageAges,
     /// What this node has observed of the shared subscriptions.
@@ -42,12 +36,9 @@ pub(crate) struct Broker {
     pub(crate) bridges: Bridges,
     /// The status of the sinks on this node.
     pub(crate) sinks: Sinks,
-    /// The state of an upgrade that is not finalized yet.
-    pub(crate) upgrade: Upgrade,
-    /// If set, the reason why this process must exit immediately and not be restarted unchanged.
-    pub(crate) fatal_error: OnceLock<String>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) resources: Arc<Resources>,
+    pub(crate) membership: Arc<Membership>,
 }
 
 impl Broker {

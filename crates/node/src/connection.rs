@@ -236,7 +236,7 @@ impl Connection {
         {
             return Err(end);
         }
-        self.follow_drain(has_news.then(|| self.broker.drain.stage()));
+        self.follow_drain(has_news.then(|| self.broker.membership.drain.stage()));
         self.refresh_policy()?;
         self.take_mail()?;
         self.continue_recheck();

@@ -135,11 +135,11 @@ pub(crate) async fn listen(
 ) {
     loop {
         let closed = listener.closed();
-        let accepting = broker.drain.accepting();
+        let accepting = broker.membership.drain.accepting();
         listener
             .run(Arc::clone(&broker), connections.clone(), &files, accepting)
             .await;
-        broker.drain.wait_until_serving().await;
+        broker.membership.drain.wait_until_serving().await;
         listener = loop {
             match closed.bind().await {
                 Ok(listener) => break listener,

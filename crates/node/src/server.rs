@@ -7,7 +7,7 @@ mod readiness;
 mod store;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::{
@@ -31,25 +31,24 @@ use crate::base::{clock, ticks};
 use crate::broker::Broker;
 use crate::cluster::bridges::Bridges;
 use crate::cluster::dispatch::Dispatch;
-use crate::cluster::drain::Drain;
 use crate::cluster::epochs::record_epochs;
 use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
-use crate::cluster::histories::{self, Histories};
-use crate::cluster::join::JoinCheck;
 use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::message_ages::MessageAges;
 use crate::cluster::peers::PeerService;
 use crate::cluster::provider_keys::{self, ProviderKeys};
 use crate::cluster::sinks::Sinks;
-use crate::cluster::upgrade::Upgrade;
 use crate::cluster::{
-    Cluster, failure_detection, first_user, heartbeat, incarnations, leader_duties,
-    members as membership, message_expiry, outbox, partitions, peer_probe, steps, wills,
+    Cluster, failure_detection, first_user, heartbeat, incarnations, leader_duties, message_expiry,
+    outbox, partitions, peer_tasks, steps, wills,
 };
 use crate::config::{Config, logging};
 use crate::error::StartError;
 use crate::listener::{Listener, listen};
+use crate::membership::drain::Drain;
+use crate::membership::join::JoinCheck;
+use crate::membership::{Membership, peer_probe};
 use crate::metrics::{count, history};
 use crate::open_files::ClientFiles;
 use crate::resources::Resources;
@@ -252,7 +251,7 @@ impl Server {
             }
             let server = raft_store::server_builder()
                 .add_service(IdentifyService::server(dialer, history, move |caller| {
-                    own.introduction(caller)
+                    own.membership.introduction(caller)
                 }))
                 .add_service(RaftService::new(Arc::clone(&broker.cluster.shards)))
                 .add_service(ProposalService::server(Arc::clone(&broker.cluster.shards)))
@@ -272,14 +271,14 @@ impl Server {
                 }
             });
             self.tasks
-                .spawn(peer_probe::detect_duplicate_node(Arc::clone(broker)));
+                .spawn(peer_probe::detect_duplicate_node(Arc::clone(
+                    &broker.membership,
+                )));
         }
-        self.tasks.spawn(membership::follow(Arc::clone(broker)));
-        self.tasks.spawn(membership::run(Arc::clone(broker)));
+        self.tasks.spawn(peer_tasks::follow(Arc::clone(broker)));
         self.tasks.spawn(heartbeat::keep_lease(Arc::clone(broker)));
         self.tasks.spawn(partitions::run(Arc::clone(broker)));
         self.tasks.spawn(failure_detection::run(Arc::clone(broker)));
-        self.tasks.spawn(histories::run(Arc::clone(broker)));
         self.tasks.spawn(incarnations::run(Arc::clone(broker)));
         self.tasks.spawn(leader_duties::run(Arc::clone(broker)));
         self.tasks.spawn(record_epochs(Arc::clone(&broker.cluster)));
@@ -296,6 +295,7 @@ impl Server {
             .spawn(first_user::warn_without_rules(Arc::clone(broker)));
         self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
         broker.resources.spawn(&mut self.tasks);
+        broker.membership.spawn(&mut self.tasks);
         self.spawn_bridges_and_sinks();
     }
 
@@ -342,7 +342,7 @@ impl Server {
         let mut tick = ticks::every(HEALTH_CHECK_INTERVAL);
         loop {
             tick.tick().await;
-            if let Some(reason) = self.broker.fatal_error.get() {
+            if let Some(reason) = self.broker.membership.fatal_error.get() {
                 return StartError::Usage(reason.clone());
             }
             if let Some(failure) = self.broker.cluster.shards.storage_health().failure {
@@ -360,10 +360,10 @@ impl Server {
     pub(crate) async fn stop(mut self, force: impl Future<Output = ()>) -> Result<(), StartError> {
         let limit = self.broker.config.shutdown.drain_timeout;
         tokio::select! {
-            () = self.broker.drain(limit) => {}
+            () = self.broker.membership.drain(limit) => {}
             () = force => {
                 tracing::warn!("second stop signal received; closing the remaining connections immediately");
-                self.broker.close_clients().await;
+                self.broker.membership.close_clients().await;
             }
         }
         let leased = self.broker.cluster.leased();
@@ -391,11 +391,12 @@ fn broker(
     let cluster = Arc::new(Cluster::new(config, shards, dispatch, health));
     let config = Arc::clone(&cluster.config);
     let resources = Arc::new(Resources::new(&cluster));
+    let membership = Arc::new(Membership::new(&cluster, &resources, drain));
     Arc::new(Broker {
+        membership,
         resources,
         config,
         cluster,
-        histories: Histories::default(),
         provider_keys: ProviderKeys::default(),
         bridges: Bridges::default(),
         sinks: Sinks::default(),
@@ -403,8 +404,5 @@ fn broker(
         groups: Groups::default(),
         logins: Logins::new(),
         tls,
-        drain,
-        upgrade: Upgrade::default(),
-        fatal_error: OnceLock::new(),
     })
 }

@@ -144,7 +144,7 @@ async fn own_while_serving(
 async fn own(broker: &Broker, sink: &SinkConfig, queue: &Queue<'_>, buffer: &Buffer<'_>) {
     loop {
         let declared = queue.declare(sink).await;
-        let history = broker.history().ok_or(QueueError::NoQuorum);
+        let history = broker.membership.history().ok_or(QueueError::NoQuorum);
         match declared.and_then(|declared| Ok((declared, history?.id))) {
             Ok((declared, cluster)) => {
                 broker

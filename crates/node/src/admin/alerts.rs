@@ -145,7 +145,7 @@ fn cluster_alerts(cluster: &Cluster) -> Vec<Alert> {
         shards => Some(format!("Shards {} have no leader", shards.join(", "))),
     };
     alerts.extend(detail.map(|detail| critical(AlertName::ShardWithoutLeader, None, detail)));
-    for conflict in cluster.broker.histories.conflicts() {
+    for conflict in cluster.broker.membership.histories.conflicts() {
         let node = conflict.node;
         let detail = format!("History conflict with node {node}: {}", conflict.detail);
         alerts.push(critical(AlertName::HistoryConflict, Some(node), detail));

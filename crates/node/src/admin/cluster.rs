@@ -24,8 +24,9 @@ use crate::api::shards::{
 };
 use crate::api::{self, Empty};
 use crate::cluster::health::MEMBERSHIP;
-use crate::cluster::join::date;
-use crate::cluster::{statistics, upgrade};
+use crate::cluster::statistics;
+use crate::membership::join::date;
+use crate::membership::upgrade;
 
 /// Handles `GET /cluster`.
 pub(super) async fn cluster(
@@ -36,10 +37,13 @@ pub(super) async fn cluster(
     let broker = &cluster.broker;
     let nodes = cluster.nodes().await;
     let stored = statistics::stored(&broker.cluster);
-    let tolerance = broker.fault_tolerance();
+    let tolerance = broker.membership.fault_tolerance();
     ok(api::cluster::Cluster {
         name: broker.config.cluster.name.clone(),
-        cluster_id: broker.history().map(|history| history.id.to_string()),
+        cluster_id: broker
+            .membership
+            .history()
+            .map(|history| history.id.to_string()),
         history_conflicts: history_conflicts(cluster),
         broken_links: broken_links(cluster),
         asked: broker.cluster.node.0,
@@ -54,7 +58,7 @@ pub(super) async fn cluster(
             .iter()
             .map(|(node, status)| node_summary(cluster, *node, status))
             .collect(),
-        version: Some(upgrade::version(broker).report()),
+        version: Some(upgrade::version(&broker.membership).report()),
         history: member_events(cluster),
         shards: shard_summaries(cluster),
         sessions: stored.sessions,
@@ -67,7 +71,7 @@ pub(super) async fn cluster(
 }
 
 fn history_conflicts(cluster: &Cluster) -> Vec<HistoryConflict> {
-    let conflicts = cluster.broker.histories.conflicts().into_iter();
+    let conflicts = cluster.broker.membership.histories.conflicts().into_iter();
     conflicts
         .map(|conflict| HistoryConflict {
             node: conflict.node,

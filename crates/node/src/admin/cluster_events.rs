@@ -34,7 +34,7 @@ impl Observation {
                 .collect(),
             live: broker.cluster.live_nodes(),
             has_lease: broker.cluster.liveness.lease.is_held(),
-            drain: broker.drain.stage().into(),
+            drain: broker.membership.drain.stage().into(),
             checks: reports
                 .map(|report| (report.name, (report.ok, report.reason)))
                 .collect(),

@@ -33,7 +33,7 @@ pub(super) async fn add(
             "members is empty: specify at least one as ID@HOST:PORT",
         ));
     }
-    cluster.broker.add_members(&peers).await?;
+    cluster.broker.membership.add_members(&peers).await?;
     tracing::info!(?members, "members added");
     ok(MembersAdded { members })
 }
@@ -47,7 +47,7 @@ pub(super) async fn remove(
 ) -> Reply<MemberRemoved> {
     let cluster = state.cluster()?;
     let node = name.node()?;
-    cluster.broker.remove_member(node).await?;
+    cluster.broker.membership.remove_member(node).await?;
     tracing::info!(%node, "member removal started");
     ok(MemberRemoved {
         node: node.0,

@@ -158,7 +158,7 @@ impl Query for QueryService {
         } = request.into_inner();
         self.admit(&cluster)?;
         let limit = timeout_ms.map(Duration::from_millis);
-        let refused = self.broker.request_drain(limit, force).err();
+        let refused = self.broker.membership.request_drain(limit, force).err();
         Ok(Response::new(DrainReply {
             refused: refused
                 .map(|refused| refused.to_string())
@@ -171,7 +171,7 @@ impl Query for QueryService {
         request: Request<UndrainRequest>,
     ) -> Result<Response<UndrainReply>, Status> {
         self.admit(&request.into_inner().cluster)?;
-        self.broker.undrain();
+        self.broker.membership.undrain();
         Ok(Response::new(UndrainReply {}))
     }
 

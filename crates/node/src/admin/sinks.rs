@@ -112,7 +112,7 @@ async fn publish_dead_letter(
     let Some(topic) = &keys.dead_letter_topic else {
         return Ok(false);
     };
-    let (Some(declared), Some(history)) = (queue.declared(), broker.history()) else {
+    let (Some(declared), Some(history)) = (queue.declared(), broker.membership.history()) else {
         return Err(Problem::unavailable("the queue has changed: retry"));
     };
     let origin = dead_letter::Origin {

@@ -8,7 +8,7 @@ use super::AdminState;
 use super::request::{Json, NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::cluster::{FinalizeRequest, UpgradeStatus};
-use crate::cluster::upgrade;
+use crate::membership::upgrade;
 
 /// Raises the cluster version to the newest one. Has no effect if that is already active.
 pub(super) async fn finalize(
@@ -17,9 +17,12 @@ pub(super) async fn finalize(
     Json(body): Json<FinalizeRequest>,
 ) -> Reply<UpgradeStatus> {
     let broker = &state.cluster()?.broker;
-    broker.finalize_upgrade(body.force).await?;
+    broker.membership.finalize_upgrade(body.force).await?;
     ok(UpgradeStatus {
-        version: upgrade::version(broker).report(),
-        cluster_id: broker.history().map(|history| history.id.to_string()),
+        version: upgrade::version(&broker.membership).report(),
+        cluster_id: broker
+            .membership
+            .history()
+            .map(|history| history.id.to_string()),
     })
 }

@@ -141,7 +141,7 @@ pub(super) fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Str
         deadline,
     );
     let accepting = Box::pin(accepting);
-    broker.drain.spawn(async move {
+    broker.membership.drain.spawn(async move {
         if let Some(connection) = accepting.await.map(Box::new) {
             connection.serve().await;
         }

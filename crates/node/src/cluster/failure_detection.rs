@@ -34,7 +34,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         tick.tick().await;
         // An excluded node must not write to its data directory.
-        let leads = broker.cluster.leads(ShardId::ZERO) && !broker.histories.is_excluded();
+        let leads =
+            broker.cluster.leads(ShardId::ZERO) && !broker.membership.histories.is_excluded();
         let voters = leads.then(|| broker.cluster.shards.voter_sets(ShardId::ZERO));
         for failure in detector.poll(
             &broker.cluster.liveness,

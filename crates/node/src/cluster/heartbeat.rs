@@ -16,11 +16,11 @@ use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{AnnouncedReply, AnnouncedRequest, HeartbeatReply, HeartbeatRequest};
 use crate::base::{clock, ticks};
 use crate::broker::Broker;
-use crate::cluster::drain::Stage;
 use crate::cluster::encoding::grant_from_proto;
 use crate::cluster::gossip;
 use crate::cluster::peer_requests::announcements;
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::membership::drain::Stage;
 use crate::metrics::count;
 
 pub(crate) use self::reply::reply;
@@ -72,7 +72,7 @@ fn request(broker: &Broker, local: Option<&LocalIncarnation>, is_padded: bool) -
         from: u32::from(broker.cluster.node.0),
         from_incarnation: local.map_or(0, |local| local.id.incarnation.0),
         cluster: broker.config.cluster.name.clone(),
-        draining: broker.drain.stage() != Stage::Serving,
+        draining: broker.membership.drain.stage() != Stage::Serving,
         gossip: Some(gossip::outgoing(broker)),
         padding: Bytes::from_static(if is_padded { &PADDING } else { &[] }),
     }

@@ -66,7 +66,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         };
         tokio::select! {
             () = local.ended.cancelled() => {}
-            () = broker.histories.excluded() => local.ended.cancel(),
+            () = broker.membership.histories.excluded() => local.ended.cancel(),
             () = serve => {}
             () = announce_changes(&broker, &local) => {}
             // Each connection then checks the expiry of its credentials again.
@@ -83,7 +83,10 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 /// Tells the connections when the lease, the drain stage or the policy changes, so that none of them
 /// waits on a list that all share. Never returns.
 async fn announce_changes(broker: &Broker, local: &LocalIncarnation) {
-    let (mut lease, mut stage) = (broker.cluster.liveness.lease.watch(), broker.drain.watch());
+    let (mut lease, mut stage) = (
+        broker.cluster.liveness.lease.watch(),
+        broker.membership.drain.watch(),
+    );
     let mut access = broker.cluster.dispatch.access.subscribe();
     loop {
         local.registry.announce();
@@ -160,10 +163,10 @@ async fn begin(broker: &Broker) -> Incarnation {
 /// Returns whether an incarnation may start; if not, a health check reports the reason. Peers wait
 /// for every live incarnation, so none may start that they cannot work with.
 fn may_begin(broker: &Broker) -> bool {
-    if broker.histories.is_excluded() {
+    if broker.membership.histories.is_excluded() {
         return false;
     }
-    if broker.leaves() {
+    if broker.membership.leaves() {
         broker.cluster.health.fail(Check::Membership, REMOVED);
         return false;
     }

@@ -11,11 +11,12 @@ use raft_store::{BATCH_FORMAT, Command, Response, ShardId};
 use crate::base::{clock, ticks};
 use crate::broker::Broker;
 use crate::cluster::declarations::copy_declarations;
+use crate::cluster::fences;
 use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::queue_limits::log_queue_limits;
 use crate::cluster::session_expiry::expire_sessions;
 use crate::cluster::steps::log_layout;
-use crate::cluster::{fences, upgrade};
+use crate::membership::upgrade;
 use crate::metrics::CLUSTER_VERSION;
 
 /// Interval between rounds of leader duties.
@@ -32,7 +33,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         let waited = clock::now().saturating_sub(polled).min(PAUSE_MAX);
         polled = clock::now();
         // An excluded node must not write to its data directory.
-        if broker.histories.is_excluded() {
+        if broker.membership.histories.is_excluded() {
             continue;
         }
         if broker.cluster.serving().is_some() {
@@ -58,7 +59,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 /// binary can no longer read the log, so a member that is down, and may return with one, blocks the
 /// change.
 async fn raise_version(broker: &Broker) {
-    let due = upgrade::due_version(broker);
+    let due = upgrade::due_version(&broker.membership);
     let mut lowest = BATCH_FORMAT;
     let mut of_zero = 0;
     for shard in broker.cluster.shards.iter() {
@@ -76,7 +77,7 @@ async fn raise_version(broker: &Broker) {
                     version,
                     "setting the cluster version to the newest that all members support"
                 );
-                commands = upgrade::raise(broker, version);
+                commands = upgrade::raise(&broker.membership, version);
             }
             propose_as_leader(&broker.cluster, shard.id(), &commands).await;
         }

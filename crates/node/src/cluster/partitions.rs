@@ -12,8 +12,8 @@ use crate::base::node_list::listed;
 use crate::base::ticks;
 use crate::broker::Broker;
 use crate::cluster::disk_speed::{disk_speed, is_stalled};
-use crate::cluster::drain::Stage;
 use crate::cluster::health::Check;
+use crate::membership::drain::Stage;
 use crate::metrics::BROKEN_LINKS;
 
 /// Monitors the serving set and acts on it until the node stops.
@@ -78,7 +78,7 @@ fn role(broker: &Broker) -> Role {
         .dispatch
         .incarnation()
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
-    let stage = broker.drain.stage();
+    let stage = broker.membership.drain.stage();
     Role {
         votes: broker.cluster.shards.votes_everywhere(),
         serves: has_caught_up

@@ -139,7 +139,7 @@ impl Arrival {
             if let Some(local) = broker.cluster.serving() {
                 return Ok(local);
             }
-            broker.drain.admit()?;
+            broker.membership.drain.admit()?;
             let now = Instant::now();
             if now >= self.deadline || !broker.cluster.liveness.lease.is_expected() {
                 return Err(UNAVAILABLE);

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::cluster::drain::{Drain, Stage};
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
+use crate::membership::drain::{Drain, Stage};
 use crate::metrics::causes::CloseCause;
 
 /// How long a client has to acknowledge outstanding messages. The next node resends the rest.
@@ -67,7 +67,9 @@ impl Connection {
     /// input that has already arrived is still read.
     pub(super) fn follow_drain(&mut self, stage: Option<Stage>) {
         if let Some(stage) = stage {
-            self.drain_state = self.drain_state.in_stage(stage, &self.broker.drain);
+            self.drain_state = self
+                .drain_state
+                .in_stage(stage, &self.broker.membership.drain);
         }
         self.drain_state = self.drain_state.at(self.arrived);
         if self.drain_state == DrainState::Over {
@@ -91,7 +93,7 @@ impl Connection {
             DrainState::Over => true,
         };
         is_over.then(|| End::Closed {
-            reason_code: self.broker.drain_reason_code(),
+            reason_code: self.broker.membership.drain_reason_code(),
             cause: CloseCause::Drain,
             rule: None,
         })

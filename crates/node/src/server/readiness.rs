@@ -37,7 +37,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>) {
                 .set_leads(shard.id(), shard.is_leader());
         }
         broker.resources.update_responsiveness();
-        count::quorum_critical(broker.quorum_critical().is_some());
+        count::quorum_critical(broker.membership.quorum_critical().is_some());
         let fresh = broker.config.cluster.link_timeout();
         let has_alternative = broker.cluster.reports.has_peer_with_capacity(fresh);
         broker.cluster.health.set_has_alternative(has_alternative);

@@ -370,7 +370,7 @@ impl Cluster {
         force: bool,
     ) -> Result<Option<String>, Unreachable> {
         if node == self.broker.cluster.node {
-            let refused = self.broker.request_drain(limit, force).err();
+            let refused = self.broker.membership.request_drain(limit, force).err();
             return Ok(refused.map(|refused| refused.to_string()));
         }
         let request = DrainRequest {
@@ -474,7 +474,7 @@ impl Cluster {
     /// Cancels the drain of a node.
     pub(crate) async fn undrain(&self, node: NodeId) -> Result<(), Unreachable> {
         if node == self.broker.cluster.node {
-            self.broker.undrain();
+            self.broker.membership.undrain();
             return Ok(());
         }
         let request = UndrainRequest {

@@ -15,10 +15,10 @@ use crate::base::file_system::FileSystem;
 use crate::base::timestamp::rfc_3339;
 use crate::base::{clock, memory, version};
 use crate::broker::Broker;
-use crate::cluster::drain::Stage;
 use crate::cluster::health::CheckReport;
 use crate::cluster::{bridges, sinks, statistics};
 use crate::config::Config;
+use crate::membership::drain::Stage;
 use crate::metrics;
 use crate::metrics::count::losses;
 
@@ -44,8 +44,8 @@ pub(super) fn report(broker: &Broker) -> Node {
         life: local.map(|local| local.id.incarnation.0),
         ready: broker.cluster.health.is_ready(),
         has_lease: broker.cluster.liveness.lease.is_held(),
-        drain: broker.drain.stage().into(),
-        quorum_critical: broker.quorum_critical(),
+        drain: broker.membership.drain.stage().into(),
+        quorum_critical: broker.membership.quorum_critical(),
         checks: checks.collect(),
         shards: shards.collect(),
         connections: counters.connections,

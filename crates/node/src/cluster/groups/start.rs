@@ -17,8 +17,9 @@ use crate::base::printable::shortened;
 use crate::base::ticks;
 use crate::broker::Broker;
 use crate::cluster::proposal::{propose, propose_as_leader};
-use crate::cluster::{migration, session_purge, upgrade};
+use crate::cluster::{migration, session_purge};
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::membership::upgrade;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most members that one batch enrolls, or takes messages from.
@@ -77,7 +78,7 @@ async fn start_shard(broker: &Broker, shard: &Shard) {
             version,
             "finalizing the upgrade, because 0.2.0 would drop messages of a migrated group"
         );
-        commands = upgrade::raise(broker, version);
+        commands = upgrade::raise(&broker.membership, version);
     }
     let shards = broker.cluster.shards.count();
     commands.push(GroupCommand::Start { shards }.into());

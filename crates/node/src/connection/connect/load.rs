@@ -30,7 +30,7 @@ pub(super) async fn wait_for_rate(
     origin: &Origin,
     deadline: Instant,
 ) -> Result<(), Failure> {
-    broker.drain.admit().map_err(Failure::Refused)?;
+    broker.membership.drain.admit().map_err(Failure::Refused)?;
     // Clients that will be rejected must not delay those that can drain a backlog. A node that is
     // not serving yet may not know their sessions.
     if broker.resources.is_under_pressure() && broker.cluster.serving().is_some() {
@@ -45,7 +45,7 @@ pub(super) async fn wait_for_rate(
     tokio::select! {
         biased;
         () = abandoned(wire) => Err(Failure::Gone),
-        _ = admitted => broker.drain.admit().map_err(Failure::Refused),
+        _ = admitted => broker.membership.drain.admit().map_err(Failure::Refused),
         () = sleep_until(deadline) => Err(Failure::Refused(RATE_EXCEEDED)),
     }
 }

@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
-use crate::broker::Broker;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
+use crate::membership::Membership;
 
 /// How long `holdfast upgrade finalize` waits for the new cluster version.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,34 +43,34 @@ impl Upgrade {
 }
 
 /// Returns the version to which the cluster may be raised now.
-pub(crate) fn due_version(broker: &Broker) -> u32 {
-    let config = &broker.config.cluster;
-    let format = broker
-        .cluster
-        .reports
-        .common_format(broker.cluster.peers().into_iter(), config.node_down_after);
+pub(crate) fn due_version(membership: &Membership) -> u32 {
+    let config = &membership.cluster.config.cluster;
+    let format = membership.cluster.reports.common_format(
+        membership.cluster.peers().into_iter(),
+        config.node_down_after,
+    );
     // A node that was just stopped may be about to be rolled back.
-    let is_failing = |peer| broker.cluster.liveness.reachability.is_failing(peer);
-    let grace = if broker.cluster.peers().into_iter().any(is_failing) {
+    let is_failing = |peer| membership.cluster.liveness.reachability.is_failing(peer);
+    let grace = if membership.cluster.peers().into_iter().any(is_failing) {
         Duration::MAX
     } else {
         config.upgrade_grace
     };
-    let settled = broker.upgrade.settled(format, grace);
+    let settled = membership.upgrade.settled(format, grace);
     // A cluster has nothing to roll back to below the release that gave it its ID.
-    let history = broker.cluster.shards.history().provenance();
+    let history = membership.cluster.shards.history().provenance();
     let first_version = history.history().map_or(0, |it| it.first_version);
     let due = settled.max(first_version.min(format));
-    if migration::may_start(&broker.cluster) {
+    if migration::may_start(&membership.cluster) {
         return due.max(SERVING_VERSION_MIN);
     }
     if due < SERVING_VERSION_MIN { 0 } else { due }
 }
 
 /// Returns the commands that raise the version of shard 0 and commit the cluster ID with it.
-pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
+pub(crate) fn raise(membership: &Membership, version: u32) -> Vec<Command> {
     let mut commands = vec![Command::RaiseVersion { version }];
-    let zero = broker.cluster.shards.shard(ShardId::ZERO);
+    let zero = membership.cluster.shards.shard(ShardId::ZERO);
     let Some(zero) = zero else {
         return commands;
     };
@@ -78,21 +78,21 @@ pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
         let reported = |peer| {
             (
                 peer,
-                broker
+                membership
                     .cluster
                     .reports
                     .directory(peer)
                     .unwrap_or(DirectoryId::ANY),
             )
         };
-        let peers = broker.cluster.peers().into_iter().map(reported);
+        let peers = membership.cluster.peers().into_iter().map(reported);
         History {
-            directories: peers.chain([(broker.cluster.node, own)]).collect(),
+            directories: peers.chain([(membership.cluster.node, own)]).collect(),
             first_version: version,
             ..History::new(Origin::Upgrade)
         }
     };
-    let history = match broker.cluster.shards.history().provenance() {
+    let history = match membership.cluster.shards.history().provenance() {
         Provenance::Known(history) => history,
         Provenance::Pending(own) => upgraded(own),
         Provenance::Unknown => upgraded(DirectoryId::ANY),
@@ -106,7 +106,7 @@ pub(crate) fn raise(broker: &Broker, version: u32) -> Vec<Command> {
     commands
 }
 
-impl Broker {
+impl Membership {
     /// Returns the members that do not respond to a new heartbeat. Reports are not sufficient,
     /// because the report of a member that has just stopped is still fresh.
     async fn silent_peers(&self) -> Vec<NodeId> {
@@ -156,7 +156,7 @@ impl Broker {
             _ => Vec::new(),
         };
         let waits_for = version(self).waits_for;
-        let fresh = self.config.cluster.node_down_after;
+        let fresh = self.cluster.config.cluster.node_down_after;
         let runs = |peer: &NodeId| {
             self.cluster.liveness.reachability.reaches(*peer)
                 || self
@@ -217,18 +217,18 @@ impl Version {
 }
 
 /// Returns the cluster version as known to this node.
-pub(crate) fn version(broker: &Broker) -> Version {
-    let active = broker.cluster.version();
+pub(crate) fn version(membership: &Membership) -> Version {
+    let active = membership.cluster.version();
     let next = (active < BATCH_FORMAT).then_some(BATCH_FORMAT);
-    let fresh = broker.config.cluster.node_down_after;
+    let fresh = membership.cluster.config.cluster.node_down_after;
     let reads_next = |peer| {
-        let format = broker
+        let format = membership
             .cluster
             .reports
             .common_format([peer].into_iter(), fresh);
         next.is_none_or(|next| format >= next)
     };
-    let peers = broker.cluster.peers().into_iter();
+    let peers = membership.cluster.peers().into_iter();
     Version {
         active,
         next,

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use raft_store::NodeId;
 
 use crate::base::node_list::listed;
-use crate::broker::Broker;
-use crate::cluster::drain::Stage;
+use crate::membership::Membership;
+use crate::membership::drain::Stage;
 
 /// Why stopping a node would leave the cluster without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +66,7 @@ impl FaultTolerance {
     }
 }
 
-impl Broker {
+impl Membership {
     /// Returns which of the counted nodes are available.
     pub(crate) fn fault_tolerance(&self) -> FaultTolerance {
         let live = self.cluster.live_nodes();

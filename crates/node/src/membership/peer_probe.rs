@@ -18,10 +18,10 @@ use raft_store::{
 use tokio::time::sleep;
 
 use crate::base::ticks;
-use crate::broker::Broker;
+use crate::cluster::Reminder;
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::cluster::proposal::propose_as_leader;
-use crate::cluster::{Reminder, join};
+use crate::membership::{Membership, join};
 use crate::metrics::MEMBER_REPLACEMENTS_TOTAL;
 
 /// Interval between probes of an unresponsive peer.
@@ -50,37 +50,40 @@ struct ProbeState {
 /// Probes this node's own address until it gets a response, which must come from this process. If
 /// another process responds with the same id, one of the two runs on a copy of the other's data
 /// directory, and this one must exit.
-pub(crate) async fn detect_duplicate_node(broker: Arc<Broker>) {
+pub(crate) async fn detect_duplicate_node(membership: Arc<Membership>) {
     let (dialer, history) = (
-        broker.cluster.shards.dialer(),
-        broker.cluster.shards.history(),
+        membership.cluster.shards.dialer(),
+        membership.cluster.shards.history(),
     );
     let response = loop {
-        let address = broker
+        let address = membership
             .cluster
-            .address_of(broker.cluster.node)
+            .address_of(membership.cluster.node)
             .unwrap_or_default();
         match IdentifyClient::new(dialer, &address).ask(history).await {
             who @ Ok(_) => break Identification { address, who },
             Err(_) => sleep(PROBE_INTERVAL).await,
         }
     };
-    let own = broker.cluster.shards.introduction(broker.cluster.node);
+    let own = membership
+        .cluster
+        .shards
+        .introduction(membership.cluster.node);
     let is_twin = |who: &Introduction| {
-        who.node == own.node && who.replica == own.replica && is_related(&broker, who)
+        who.node == own.node && who.replica == own.replica && is_related(&membership, who)
     };
     if response.who.as_ref().is_ok_and(is_twin)
         && let Some(reason) = objection(&own, None, &[response], None, join::date)
     {
         // Only this task sets it.
-        broker.fatal_error.set(reason).ok();
+        membership.fatal_error.set(reason).ok();
     }
 }
 
 /// Returns whether a node may belong to this cluster. A reused address can lead to another cluster.
-fn is_related(broker: &Broker, who: &Introduction) -> bool {
+fn is_related(membership: &Membership, who: &Introduction) -> bool {
     let ids = [
-        &broker.cluster.shards.history().provenance(),
+        &membership.cluster.shards.history().provenance(),
         &who.history.provenance,
     ]
     .map(|of| of.history().map(|history| history.id));
@@ -88,7 +91,7 @@ fn is_related(broker: &Broker, who: &Introduction) -> bool {
 }
 
 /// Probes a member, or a node in `cluster.peers`, until the task is aborted.
-pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
+pub(crate) async fn run(membership: Arc<Membership>, peer: NodeId) {
     let mut state = ProbeState {
         peer,
         missing_since: None,
@@ -100,47 +103,54 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
     loop {
         tokio::select! {
             _ = tick.tick() => {}
-            () = broker.cluster.shards.dialer().hinted(peer) => {}
+            () = membership.cluster.shards.dialer().hinted(peer) => {}
         }
-        match problem(&broker, peer).await {
-            Some(problem) => state.record_missing(&broker, &problem),
-            None => state.record_found(&broker),
+        match problem(&membership, peer).await {
+            Some(problem) => state.record_missing(&membership, &problem),
+            None => state.record_found(&membership),
         }
-        state.redial(&broker).await;
+        state.redial(&membership).await;
         sleep(PROBE_DELAY).await;
     }
 }
 
 /// Returns whether heartbeats show that the peer is at its known address and has this history.
-fn is_healthy(broker: &Broker, peer: NodeId) -> bool {
-    broker.is_responding(peer)
-        && broker.cluster.liveness.lease.is_held()
-        && !broker.cluster.liveness.reachability.is_failing(peer)
-        && !broker.cluster.shards.history().refuses(peer)
-        && broker.histories.observations().foreign(peer).is_none()
+fn is_healthy(membership: &Membership, peer: NodeId) -> bool {
+    membership.is_responding(peer)
+        && membership.cluster.liveness.lease.is_held()
+        && !membership.cluster.liveness.reachability.is_failing(peer)
+        && !membership.cluster.shards.history().refuses(peer)
+        && membership.histories.observations().foreign(peer).is_none()
 }
 
 /// Probes the peer, and returns its problem as the rest of a sentence that starts with "node N".
-async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
-    let is_member = broker.cluster.is_member(peer);
-    if is_member && is_healthy(broker, peer) {
-        broker.histories.observations().record_member(peer);
+async fn problem(membership: &Membership, peer: NodeId) -> Option<String> {
+    let is_member = membership.cluster.is_member(peer);
+    if is_member && is_healthy(membership, peer) {
+        membership.histories.observations().record_member(peer);
         return None;
     }
-    let own = broker.cluster.shards.introduction(broker.cluster.node);
+    let own = membership
+        .cluster
+        .shards
+        .introduction(membership.cluster.node);
     // Only a single voter must probe non-members: it has no other voters to reveal a conflict.
     if !is_member && own.history.voters.len() > 1 {
-        broker.histories.observations().forget(peer);
+        membership.histories.observations().forget(peer);
         return None;
     }
     let (dialer, history) = (
-        broker.cluster.shards.dialer(),
-        broker.cluster.shards.history(),
+        membership.cluster.shards.dialer(),
+        membership.cluster.shards.history(),
     );
     let response = dialer
-        .identify(peer, Some(broker.cluster.shards.replica_of(peer)), history)
+        .identify(
+            peer,
+            Some(membership.cluster.shards.replica_of(peer)),
+            history,
+        )
         .await;
-    let relation = observe(broker, &own, peer, &response);
+    let relation = observe(membership, &own, peer, &response);
     if !is_member {
         return None;
     }
@@ -149,19 +159,19 @@ async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
             Provenance::Pending(directory) => Some(directory),
             Provenance::Unknown | Provenance::Known(_) => None,
         };
-        broker
+        membership
             .cluster
             .reports
             .record_format(peer, who.batch_format, directory);
         if who.joins {
-            admit(broker, who.replica).await;
+            admit(membership, who.replica).await;
         }
     }
     if migration::is_unsupported(&response) {
         return Some("runs a release before 0.2.0: upgrade its binary".to_owned());
     }
     let problem = response.problem(&own, peer);
-    if problem.is_some() && has_moved(broker, peer, &own).await {
+    if problem.is_some() && has_moved(membership, peer, &own).await {
         return None;
     }
     problem.or_else(|| {
@@ -174,52 +184,53 @@ async fn problem(broker: &Broker, peer: NodeId) -> Option<String> {
 /// Records the peer's history, and whether the cluster has replaced this node's log. Returns `None`
 /// if the peer did not respond.
 fn observe(
-    broker: &Broker,
+    membership: &Membership,
     own: &Introduction,
     peer: NodeId,
     response: &Identification,
 ) -> Option<Relation> {
     let Some(who) = response.who.as_ref().ok().filter(|who| who.node == peer) else {
-        broker.histories.observations().record_silent(peer);
+        membership.histories.observations().record_silent(peer);
         return None;
     };
-    let relation = broker
+    let relation = membership
         .cluster
         .shards
         .history()
         .relation(&own.history.voters, who);
-    broker
+    membership
         .histories
         .observations()
         .record(peer, relation, &who.history, &who.members);
     let is_foreign = matches!(relation, Relation::OtherCluster | Relation::Diverged);
-    broker
+    membership
         .cluster
         .shards
         .dialer()
         .set_diverged(peer, is_foreign);
     // A lagging peer may report an earlier log of this node.
-    let (known, since) = broker.cluster.shards.known_log(broker.cluster.node);
+    let (known, since) = membership.cluster.shards.known_log(membership.cluster.node);
     let is_news = own.replica.is_first() || (known == own.replica && who.yours_since > since);
     if relation == Relation::Same
         && is_news
         && let Some(reason) = objection(own, None, std::slice::from_ref(response), None, join::date)
     {
-        broker.histories.replaced.get_or_init(|| reason);
+        membership.histories.replaced.get_or_init(|| reason);
     }
     Some(relation)
 }
 
 /// Returns whether the peer responds at its address in `cluster.peers` instead. If so, that address
 /// is used from now on.
-async fn has_moved(broker: &Broker, peer: NodeId, own: &Introduction) -> bool {
-    let configured = broker
+async fn has_moved(membership: &Membership, peer: NodeId, own: &Introduction) -> bool {
+    let configured = membership
+        .cluster
         .config
         .cluster
         .peers
         .iter()
         .find(|listed| listed.id == peer.0);
-    let addresses = broker
+    let addresses = membership
         .cluster
         .address_of(peer)
         .zip(configured.map(|listed| listed.address.to_string()));
@@ -227,13 +238,13 @@ async fn has_moved(broker: &Broker, peer: NodeId, own: &Introduction) -> bool {
         return false;
     };
     let (dialer, history) = (
-        broker.cluster.shards.dialer(),
-        broker.cluster.shards.history(),
+        membership.cluster.shards.dialer(),
+        membership.cluster.shards.history(),
     );
     // Ignore a stale process that was left running when the peer moved.
     let is_peer = |who: Introduction| match history.relation(&own.history.voters, &who) {
         Relation::Empty => who.node == peer,
-        Relation::Same => who.node == peer && broker.cluster.shards.is_current(who.replica),
+        Relation::Same => who.node == peer && membership.cluster.shards.is_current(who.replica),
         Relation::OtherCluster | Relation::Diverged => false,
     };
     if !IdentifyClient::new(dialer, &address)
@@ -245,26 +256,26 @@ async fn has_moved(broker: &Broker, peer: NodeId, own: &Introduction) -> bool {
     }
     tracing::warn!(%peer, listed, address, "peer has moved; using its cluster.peers address");
     dialer.found_at(peer, listed, address);
-    broker
+    membership
         .cluster
         .dispatch
-        .set_members(broker.cluster.members());
+        .set_members(membership.cluster.members());
     true
 }
 
 impl ProbeState {
     /// Checks that a peer that responds to heartbeats also accepts a new connection.
-    async fn redial(&mut self, broker: &Broker) {
+    async fn redial(&mut self, membership: &Membership) {
         let peer = self.peer;
-        let round_trip = broker.resources.responsiveness.round_trip(peer);
+        let round_trip = membership.resources.responsiveness.round_trip(peer);
         let is_near = round_trip.is_some_and(|round_trip| round_trip <= REDIAL_ROUND_TRIP_MAX);
         let is_due = self.redial_failures > 0 || self.redialed.elapsed() >= REDIAL_INTERVAL;
         let mut error = None;
-        if is_due && is_near && is_healthy(broker, peer) {
+        if is_due && is_near && is_healthy(membership, peer) {
             self.redialed = Instant::now();
-            if let Some(client) = broker.cluster.shards.dialer().new_inquiry(peer)
+            if let Some(client) = membership.cluster.shards.dialer().new_inquiry(peer)
                 && let Err(IdentifyError::Unreachable(reason)) =
-                    client.ask(broker.cluster.shards.history()).await
+                    client.ask(membership.cluster.shards.history()).await
             {
                 error = Some(reason);
             }
@@ -277,15 +288,15 @@ impl ProbeState {
             tracing::warn!(%peer, reason = error, "new connections to the peer fail; check the cluster secret or CA");
         }
         let error = error.filter(|_| self.redial_failures >= REDIAL_FAILURES_MIN);
-        broker.cluster.reports.record_connect_error(peer, error);
+        membership.cluster.reports.record_connect_error(peer, error);
     }
 
-    fn record_missing(&mut self, broker: &Broker, problem: &str) {
+    fn record_missing(&mut self, membership: &Membership, problem: &str) {
         let since = *self.missing_since.get_or_insert_with(Instant::now);
         if since.elapsed() >= WARN_DELAY && self.reminder.is_due() {
             tracing::warn!(
                 peer = %self.peer,
-                address = broker.cluster.address_of(self.peer),
+                address = membership.cluster.address_of(self.peer),
                 for_s = since.elapsed().as_secs(),
                 reason = format!("node {} {problem}", self.peer),
                 "peer is unavailable"
@@ -293,9 +304,9 @@ impl ProbeState {
         }
     }
 
-    fn record_found(&mut self, broker: &Broker) {
+    fn record_found(&mut self, membership: &Membership) {
         if self.reminder.was_due() {
-            let address = broker.cluster.address_of(self.peer);
+            let address = membership.cluster.address_of(self.peer);
             tracing::info!(peer = %self.peer, address, "peer is available again");
         }
         self.missing_since = None;
@@ -305,9 +316,9 @@ impl ProbeState {
 
 /// Replaces a node's lost log with its new one, if this node leads shard 0. The shard leaders then
 /// replicate their data to it.
-async fn admit(broker: &Broker, replica: ReplicaId) {
+async fn admit(membership: &Membership, replica: ReplicaId) {
     let node = replica.node();
-    let zero = broker.cluster.shards.shard(ShardId::ZERO);
+    let zero = membership.cluster.shards.shard(ShardId::ZERO);
     let Some(zero) = zero.filter(|zero| zero.is_leader()) else {
         return;
     };
@@ -322,8 +333,8 @@ async fn admit(broker: &Broker, replica: ReplicaId) {
         replica,
         unix_s: now.map_or(0, |now| now.as_secs()),
     };
-    propose_as_leader(&broker.cluster, ShardId::ZERO, &[command]).await;
-    if broker.cluster.shards.replica_of(node) == replica {
+    propose_as_leader(&membership.cluster, ShardId::ZERO, &[command]).await;
+    if membership.cluster.shards.replica_of(node) == replica {
         counter!(MEMBER_REPLACEMENTS_TOTAL).increment(1);
         tracing::warn!(
             peer = %node,

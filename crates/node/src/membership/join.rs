@@ -25,10 +25,10 @@ use crate::base::node_list::listed;
 use crate::base::timestamp::rfc_3339;
 use crate::cluster::Reminder;
 use crate::cluster::health::{Check, Health};
-use crate::cluster::histories::judge;
-use crate::cluster::histories::verdict::{Observations, Phase};
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::error::StartError;
+use crate::membership::histories::judge;
+use crate::membership::histories::verdict::{Observations, Phase};
 use crate::metrics::count::{self, Idle};
 
 /// Interval between rounds of queries. A new cluster forms within two rounds.

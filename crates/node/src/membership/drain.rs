@@ -25,9 +25,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::access::refused::Refused;
 use crate::base::clock;
-use crate::broker::Broker;
-use crate::cluster::fault_tolerance::QuorumRisk;
 use crate::config::ShutdownConfig;
+use crate::membership::Membership;
+use crate::membership::fault_tolerance::QuorumRisk;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 
@@ -179,7 +179,7 @@ impl Drain {
     }
 }
 
-impl Broker {
+impl Membership {
     /// Starts to drain this node in the background; [`Drain::stage`] reports the progress. Does
     /// nothing if a drain has already started.
     ///
@@ -197,8 +197,8 @@ impl Broker {
         // Change the stage before returning, so that the next query sees that the drain has
         // started.
         if let Some(tokens) = self.begin_drain() {
-            let broker = Arc::clone(self);
-            tokio::spawn(async move { broker.run_drain(limit, &tokens, Cause::Request).await });
+            let membership = Arc::clone(self);
+            tokio::spawn(async move { membership.run_drain(limit, &tokens, Cause::Request).await });
         }
         Ok(())
     }

@@ -15,10 +15,10 @@ use tokio::sync::watch;
 use self::verdict::{Foreign, Observations, Phase};
 use crate::base::node_list::listed;
 use crate::base::ticks;
-use crate::broker::Broker;
 use crate::cluster::Reminder;
 use crate::cluster::health::Check;
-use crate::cluster::join::{self, date};
+use crate::membership::Membership;
+use crate::membership::join::{self, date};
 use crate::metrics::HISTORY_CONFLICTS;
 use crate::metrics::count::{self, Idle};
 
@@ -192,7 +192,7 @@ impl Histories {
     }
 }
 
-impl Broker {
+impl Membership {
     /// Returns this node's response to an `Identify` request from `caller`.
     pub(crate) fn introduction(&self, caller: NodeId) -> Introduction {
         let mut own = self.cluster.shards.introduction(caller);
@@ -204,15 +204,18 @@ impl Broker {
 }
 
 /// Acts on the peers' reports until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let histories = &broker.histories;
+pub(crate) async fn run(membership: Arc<Membership>) {
+    let histories = &membership.histories;
     let mut tick = ticks::every(POLL_INTERVAL);
     let (mut conflict_reminder, mut exclusion_reminder) =
         (Reminder::default(), Reminder::default());
     loop {
         tick.tick().await;
         let (own, observations) = (
-            broker.cluster.shards.introduction(broker.cluster.node),
+            membership
+                .cluster
+                .shards
+                .introduction(membership.cluster.node),
             histories.observations().clone(),
         );
         let Judgement {
@@ -221,7 +224,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         } = judge(
             &observations,
             &own,
-            broker.cluster.shards.history(),
+            membership.cluster.shards.history(),
             Phase::Running,
         );
         let replaced = histories.replaced.get().map(|reason| Exclusion {
@@ -234,13 +237,13 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             .send_replace(exclusion.clone())
             .is_some();
         if let Some(Exclusion { reason, .. }) = exclusion {
-            broker.cluster.health.fail(Check::Membership, &reason);
+            membership.cluster.health.fail(Check::Membership, &reason);
             if exclusion_reminder.is_due() {
                 join::report(Idle::Excluded, &reason);
             }
         } else if was_excluded {
             exclusion_reminder = Reminder::default();
-            broker.cluster.health.pass(Check::Membership);
+            membership.cluster.health.pass(Check::Membership);
             count::idle(None);
         } else if conflicts.is_empty() {
             conflict_reminder = Reminder::default();

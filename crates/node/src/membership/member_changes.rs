@@ -6,12 +6,11 @@ use std::time::Duration;
 use raft_store::{Member, MemberTable, NodeId, Refusal, Response, ShardId};
 use tokio::time::{sleep, timeout};
 
-use crate::broker::Broker;
 use crate::cluster::change_error::ChangeError;
-use crate::cluster::members::set_members;
 use crate::cluster::migration::SERVING_VERSION_MIN;
-use crate::cluster::upgrade;
 use crate::config::Peer;
+use crate::membership::members::set_members;
+use crate::membership::{Membership, upgrade};
 
 /// Maximum cluster size. Every node stores every shard and votes in it.
 const MEMBERS_MAX: usize = 7;
@@ -21,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type Members = BTreeMap<NodeId, Member>;
 
-impl Broker {
+impl Membership {
     /// Adds nodes, or changes the addresses of existing ones. A new node becomes a full member once
     /// it has been started and has received all data.
     ///
@@ -136,7 +135,7 @@ impl Broker {
     /// Checks that a single node lists the added nodes in `cluster.peers`. Without peers it has no
     /// cluster port, and could not find the other nodes after losing its disk.
     fn check_single_node(&self, added: &[Peer]) -> Result<(), ChangeError> {
-        let listed = &self.config.cluster.peers;
+        let listed = &self.cluster.config.cluster.peers;
         let missing = added.iter().find(|peer| !listed.contains(peer));
         let Some(missing) = missing else {
             return Ok(());

@@ -20,75 +20,35 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use liveness::Seen;
 use raft_store::{Command, Member, MemberTable, NodeId, SetMembers, ShardId};
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::base::ticks;
-use crate::broker::Broker;
-use crate::cluster::drain::Stage;
 use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::visibility::members_seen;
-use crate::cluster::{heartbeat, peer_probe};
+use crate::membership::Membership;
+use crate::membership::drain::Stage;
 
 /// Interval at which a membership change is advanced.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs a heartbeat task and a probe task for each peer, following membership changes.
-pub(crate) async fn follow(broker: Arc<Broker>) {
-    let mut changes = broker.cluster.dispatch.watch_members();
-    let mut heartbeats: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
-    let mut probes: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();
-    loop {
-        changes.mark_unchanged();
-        let peers = broker.cluster.peers();
-        heartbeats.retain(|peer, _| peers.contains(peer));
-        for peer in &peers {
-            let task =
-                || AbortOnDropHandle::new(tokio::spawn(heartbeat::run(Arc::clone(&broker), *peer)));
-            heartbeats.entry(*peer).or_insert_with(task);
-        }
-        // A node in `cluster.peers` that is not a member may be running a separate cluster.
-        let listed = broker
-            .config
-            .cluster
-            .peers
-            .iter()
-            .map(|peer| NodeId(peer.id));
-        let probed: BTreeSet<NodeId> = listed
-            .filter(|peer| *peer != broker.cluster.node)
-            .chain(peers)
-            .collect();
-        for (gone, _) in probes.extract_if(.., |peer, _| !probed.contains(peer)) {
-            broker.histories.observations().forget(gone);
-        }
-        for peer in probed {
-            let task =
-                || AbortOnDropHandle::new(tokio::spawn(peer_probe::run(Arc::clone(&broker), peer)));
-            probes.entry(peer).or_insert_with(task);
-        }
-        // The sender lives as long as the broker.
-        drop(changes.changed().await);
-    }
-}
-
 /// Performs this node's part of membership changes until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(membership: Arc<Membership>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     let mut leaves = false;
     loop {
         tick.tick().await;
-        let members = broker.cluster.members();
-        if members.change == 0 || broker.histories.is_excluded() {
+        let members = membership.cluster.members();
+        if members.change == 0 || membership.histories.is_excluded() {
             continue;
         }
-        if broker.cluster.leads(ShardId::ZERO) {
-            advance(&broker, &members).await;
+        if membership.cluster.leads(ShardId::ZERO) {
+            advance(&membership, &members).await;
         }
-        let was_leaving = std::mem::replace(&mut leaves, broker.leaves());
+        let was_leaving = std::mem::replace(&mut leaves, membership.leaves());
         if leaves {
-            leave(&broker).await;
+            leave(&membership).await;
         } else if was_leaving {
             tracing::info!("removal canceled; this node remains a cluster member");
-            broker.undrain();
+            membership.undrain();
         }
     }
 }
@@ -143,33 +103,33 @@ fn next_members(members: &MemberTable, known: &MemberStates) -> Option<BTreeMap<
     Some(next)
 }
 
-async fn advance(broker: &Broker, members: &MemberTable) {
-    let live = broker.cluster.live_nodes();
+async fn advance(membership: &Membership, members: &MemberTable) {
+    let live = membership.cluster.live_nodes();
     let is_ready = |node: &NodeId| {
         // A new node may lead shard 0 before it counts.
-        let is_healthy = if *node == broker.cluster.node {
-            let own = broker.cluster.dispatch.incarnation();
+        let is_healthy = if *node == membership.cluster.node {
+            let own = membership.cluster.dispatch.incarnation();
             own.is_some_and(|local| local.is_ready())
         } else {
-            broker.is_responding(*node) && !broker.cluster.reports.is_starting(*node)
+            membership.is_responding(*node) && !membership.cluster.reports.is_starting(*node)
         };
         live.contains_key(node)
             && is_healthy
-            && !broker.cluster.liveness.reachability.is_stalled(*node)
+            && !membership.cluster.liveness.reachability.is_stalled(*node)
     };
     let which = |predicate: &dyn Fn(&NodeId) -> bool| {
         let nodes = members.members.keys().copied();
         nodes.filter(|node| predicate(node)).collect()
     };
-    let shards = usize::from(broker.cluster.shards.count());
+    let shards = usize::from(membership.cluster.shards.count());
     let known = MemberStates {
-        vote: which(&|node| broker.cluster.shards.voted_in(*node) == shards),
+        vote: which(&|node| membership.cluster.shards.voted_in(*node) == shards),
         are_ready: which(&is_ready),
         are_live: live.keys().copied().collect(),
-        are_drained: which(&|node| broker.cluster.liveness.reachability.is_drained(*node)),
-        have_replicas: which(&|node| broker.cluster.shards.has_logs_of(*node)),
+        are_drained: which(&|node| membership.cluster.liveness.reachability.is_drained(*node)),
+        have_replicas: which(&|node| membership.cluster.shards.has_logs_of(*node)),
     };
-    let zero = broker.cluster.shards.shard(ShardId::ZERO);
+    let zero = membership.cluster.shards.shard(ShardId::ZERO);
     let stored = zero.map(|zero| zero.with_machine(|machine| Arc::clone(machine.members())));
     // Store the new address of a peer that has moved, so that all nodes use it, even after a
     // restart.
@@ -180,16 +140,16 @@ async fn advance(broker: &Broker, members: &MemberTable) {
         return;
     };
     // Every node that may serve must have seen the previous change.
-    let mut seen = broker.cluster.dispatch.routes.seen();
+    let mut seen = membership.cluster.dispatch.routes.seen();
     seen.subscription_index
         .retain(|shard, _| *shard == ShardId::ZERO);
     let last_change = Seen {
         announced: BTreeMap::new(),
         ..seen
     };
-    if members_seen(&broker.cluster, &last_change).await {
+    if members_seen(&membership.cluster, &last_change).await {
         let command = set_members(members.change, next);
-        propose_as_leader(&broker.cluster, ShardId::ZERO, &[command]).await;
+        propose_as_leader(&membership.cluster, ShardId::ZERO, &[command]).await;
     }
 }
 
@@ -204,24 +164,24 @@ pub(crate) fn set_members(after: u64, members: BTreeMap<NodeId, Member>) -> Comm
 }
 
 /// Drains this node, and ends its incarnation once it is no longer counted.
-async fn leave(broker: &Arc<Broker>) {
-    match broker.drain.stage() {
+async fn leave(membership: &Arc<Membership>) {
+    match membership.drain.stage() {
         Stage::Serving => {
             tracing::warn!("this node is being removed from the cluster; draining clients");
             // Force the drain: the removal request has already checked the quorum.
-            drop(broker.request_drain(None, true));
+            drop(membership.request_drain(None, true));
         }
         Stage::Drained => {
-            if let Some(local) = broker
+            if let Some(local) = membership
                 .cluster
                 .dispatch
                 .incarnation()
-                .filter(|_| may_retire(broker))
+                .filter(|_| may_retire(membership))
             {
                 let (node, incarnation) = (local.id.node, local.id.incarnation);
                 let command = [Command::NodeDown { node, incarnation }];
                 drop(
-                    broker
+                    membership
                         .cluster
                         .propose_idempotent(ShardId::ZERO, &command)
                         .await,
@@ -232,15 +192,15 @@ async fn leave(broker: &Arc<Broker>) {
     }
 }
 
-fn may_retire(broker: &Broker) -> bool {
-    !broker
+fn may_retire(membership: &Membership) -> bool {
+    !membership
         .cluster
         .members()
         .counted()
-        .any(|node| node == broker.cluster.node)
+        .any(|node| node == membership.cluster.node)
 }
 
-impl Broker {
+impl Membership {
     /// Returns whether `node` currently responds to this node's heartbeats.
     pub(crate) fn is_responding(&self, node: NodeId) -> bool {
         !self
