@@ -36,21 +36,19 @@ use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::peers::PeerService;
 use crate::cluster::provider_keys::{self, ProviderKeys};
 use crate::cluster::sinks::Sinks;
-use crate::cluster::{
-    Cluster, failure_detection, first_user, heartbeat, incarnations, leader_duties, message_expiry,
-    outbox, partitions, peer_tasks, steps, wills,
-};
+use crate::cluster::{Cluster, first_user, leader_duties, message_expiry, outbox, steps, wills};
 use crate::config::{Config, logging};
 use crate::error::StartError;
 use crate::listener::{Listener, listen};
+use crate::liveness::{Monitor, incarnations};
 use crate::membership::drain::Drain;
 use crate::membership::join::JoinCheck;
 use crate::membership::{Membership, peer_probe};
 use crate::metrics::{count, history};
 use crate::open_files::ClientFiles;
+use crate::peer_service::PeerService;
 use crate::resources::Resources;
 use crate::trace::{Collector, Exporter};
 use crate::transport::TlsStore;
@@ -236,6 +234,12 @@ impl Server {
 
     fn spawn_cluster(&mut self, socket: Option<Arc<TcpListener>>) {
         let broker = &self.broker;
+        let monitor = Arc::new(Monitor::new(
+            &broker.cluster,
+            &broker.resources,
+            &broker.membership,
+        ));
+        monitor.spawn(&mut self.tasks);
         let logins = SharedLogins::new(broker);
         if let Some(socket) = socket {
             let (dialer, history) = (
@@ -256,7 +260,7 @@ impl Server {
                 .add_service(RaftService::new(Arc::clone(&broker.cluster.shards)))
                 .add_service(ProposalService::server(Arc::clone(&broker.cluster.shards)))
                 .add_service(InterceptedService::new(
-                    PeerService::server(Arc::clone(broker)),
+                    PeerService::server(monitor, Arc::clone(&broker.cluster)),
                     dialer.clone(),
                 ))
                 .add_service(InterceptedService::new(
@@ -275,11 +279,6 @@ impl Server {
                     &broker.membership,
                 )));
         }
-        self.tasks.spawn(peer_tasks::follow(Arc::clone(broker)));
-        self.tasks.spawn(heartbeat::keep_lease(Arc::clone(broker)));
-        self.tasks.spawn(partitions::run(Arc::clone(broker)));
-        self.tasks.spawn(failure_detection::run(Arc::clone(broker)));
-        self.tasks.spawn(incarnations::run(Arc::clone(broker)));
         self.tasks.spawn(leader_duties::run(Arc::clone(broker)));
         self.tasks.spawn(record_epochs(Arc::clone(&broker.cluster)));
         self.tasks
@@ -369,7 +368,7 @@ impl Server {
         let leased = self.broker.cluster.leased();
         self.tasks.shutdown().await;
         if let Some(local) = leased.filter(|_| !self.broker.cluster.peers().is_empty()) {
-            incarnations::retire(&self.broker, &local).await;
+            incarnations::retire(&self.broker.cluster, &local).await;
         }
         logging::stopping();
         let flushed = self.broker.cluster.shards.shutdown().await;

@@ -31,7 +31,7 @@ use super::response::{Reply, ok};
 use crate::api::Empty;
 use crate::api::cluster::BackupConfirmed;
 use crate::broker::Broker;
-use crate::cluster::incarnations::apply_committed;
+use crate::liveness::incarnations::apply_committed;
 use crate::metrics::count;
 
 /// The size of the chunks in which the file is sent.

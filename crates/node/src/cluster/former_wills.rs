@@ -88,7 +88,7 @@ async fn wait_until_delivered(cluster: &Cluster, published: Vec<Waiting>) {
 }
 
 /// Waits until the messages of the entries up to `needed` are in the mailboxes of this node's clients.
-pub(super) async fn delivered_here(cluster: &Cluster, needed: &Seen) {
+pub(crate) async fn delivered_here(cluster: &Cluster, needed: &Seen) {
     cluster.dispatch.routes.has_seen(needed).await;
     if let Some(local) = cluster.dispatch.incarnation() {
         let is_needed = |shard, index| needed.subscription_index.get(&shard) >= Some(&index);

@@ -5,37 +5,36 @@ use raft_store::{Incarnation, NodeId, ShardId};
 use tonic::Status;
 
 use crate::base::proto::{HeartbeatReply, HeartbeatRequest};
-use crate::broker::Broker;
-use crate::cluster::encoding::grant_to_proto;
-use crate::cluster::gossip;
 use crate::cluster::peer_requests::member;
+use crate::liveness::encoding::grant_to_proto;
+use crate::liveness::{Monitor, gossip};
 
 /// Records what a heartbeat reports, and grants a lease if both nodes have caught up.
 ///
 /// # Errors
 /// The caller is not a member with this history.
 pub(crate) fn reply(
-    broker: &Broker,
+    monitor: &Monitor,
     mut request: HeartbeatRequest,
 ) -> Result<HeartbeatReply, Status> {
     let incarnation = Incarnation(request.from_incarnation);
     let is_known =
-        u16::try_from(request.from).is_ok_and(|node| broker.cluster.is_member(NodeId(node)));
+        u16::try_from(request.from).is_ok_and(|node| monitor.cluster.is_member(NodeId(node)));
     if incarnation.0 == 0 && !is_known {
         // It was removed, or this node has yet to learn that it was added.
         return Err(Status::unavailable("not a member"));
     }
-    let peer = member(&broker.cluster, &request.cluster, request.from)?;
-    let received = gossip::check(broker, peer, request.gossip.take())?;
-    gossip::receive(broker, peer, received);
+    let peer = member(&monitor.cluster, &request.cluster, request.from)?;
+    let received = gossip::check(monitor, peer, request.gossip.take())?;
+    gossip::receive(monitor, peer, received);
     Ok(HeartbeatReply {
-        gossip: Some(gossip::outgoing(broker)),
-        ..grant_to_proto(grant(broker, peer, &request))
+        gossip: Some(gossip::outgoing(monitor)),
+        ..grant_to_proto(grant(monitor, peer, &request))
     })
 }
 
-fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Grant {
-    let own = match broker.cluster.dispatch.incarnation() {
+fn grant(monitor: &Monitor, peer: NodeId, request: &HeartbeatRequest) -> Grant {
+    let own = match monitor.cluster.dispatch.incarnation() {
         None => Readiness::NoIncarnation,
         Some(local) if local.is_ready() => Readiness::Ready(local.id.incarnation),
         Some(_) => Readiness::CatchingUp,
@@ -45,14 +44,14 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Grant {
     let heartbeat = Heartbeat {
         from: peer,
         incarnation,
-        known: newest_incarnation(broker, peer),
+        known: newest_incarnation(monitor, peer),
     };
-    let grant = broker
+    let grant = monitor
         .cluster
         .liveness
-        .on_heartbeat(heartbeat, own, || broker.cluster.dispatch.routes.listed());
+        .on_heartbeat(heartbeat, own, || monitor.cluster.dispatch.routes.listed());
     if incarnation.is_some() && !matches!(grant, Grant::DeclaredDown) {
-        broker
+        monitor
             .cluster
             .reports
             .record_draining(peer, request.draining);
@@ -61,8 +60,8 @@ fn grant(broker: &Broker, peer: NodeId, request: &HeartbeatRequest) -> Grant {
 }
 
 /// Returns the newest incarnation of a peer, and whether that incarnation is declared down.
-fn newest_incarnation(broker: &Broker, peer: NodeId) -> Option<(Incarnation, bool)> {
-    let overview = broker.cluster.shards.shard(ShardId::ZERO)?.overview();
+fn newest_incarnation(monitor: &Monitor, peer: NodeId) -> Option<(Incarnation, bool)> {
+    let overview = monitor.cluster.shards.shard(ShardId::ZERO)?.overview();
     let &(_, newest, is_down) = overview
         .incarnations
         .iter()

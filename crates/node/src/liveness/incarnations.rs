@@ -11,12 +11,12 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::clock;
 use crate::base::node_list::listed;
-use crate::broker::Broker;
 use crate::cluster::health::Check;
-use crate::cluster::partitions::why_partitioned;
-use crate::cluster::{Reminder, former_wills, migration};
+use crate::cluster::{Cluster, Reminder, former_wills, migration};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
+use crate::liveness::Monitor;
+use crate::liveness::partitions::why_partitioned;
 
 /// Delay between attempts to start an incarnation.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -27,67 +27,70 @@ const REMOVED: &str = "this node was removed from the cluster: stop it; it can b
                        with an empty data directory";
 
 /// Runs successive incarnations of this node until it stops.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(monitor: Arc<Monitor>) {
     let mut has_served = false;
     loop {
-        let incarnation = begin(&broker).await;
+        let incarnation = begin(&monitor).await;
         let id = IncarnationId {
-            node: broker.cluster.node,
+            node: monitor.cluster.node,
             incarnation,
         };
         tracing::info!(%incarnation, "starting a new incarnation");
         let local = LocalIncarnation::begin(
             id,
-            &broker.cluster.dispatch.routes,
-            (broker.cluster.shards.count(), &broker.config.cluster.name),
-            &broker.cluster.forwarder,
-            &broker.resources.pressure.budget,
+            &monitor.cluster.dispatch.routes,
+            (
+                monitor.cluster.shards.count(),
+                &monitor.cluster.config.cluster.name,
+            ),
+            &monitor.cluster.forwarder,
+            &monitor.resources.pressure.budget,
         );
-        broker.cluster.liveness.lease.reset();
-        broker
+        monitor.cluster.liveness.lease.reset();
+        monitor
             .cluster
             .dispatch
             .set_incarnation(Some(Arc::clone(&local)));
-        broker.cluster.dispatch.connect(&local);
+        monitor.cluster.dispatch.connect(&local);
         local.tasks.spawn(former_wills::release(
-            Arc::clone(&broker.cluster),
+            Arc::clone(&monitor.cluster),
             Arc::clone(&local),
         ));
         local.begin_announcing();
-        for (peer, incarnation) in broker.cluster.live_nodes() {
+        for (peer, incarnation) in monitor.cluster.live_nodes() {
             local.peer_up(peer, incarnation);
         }
         let serve = async {
-            catch_up(&broker, &local).await;
+            catch_up(&monitor, &local).await;
             if !std::mem::replace(&mut has_served, true) {
-                broker.cluster.dispatch.start_acl_history();
+                monitor.cluster.dispatch.start_acl_history();
             }
             std::future::pending().await
         };
         tokio::select! {
             () = local.ended.cancelled() => {}
-            () = broker.membership.histories.excluded() => local.ended.cancel(),
+            () = monitor.membership.histories.excluded() => local.ended.cancel(),
             () = serve => {}
-            () = announce_changes(&broker, &local) => {}
+            () = announce_changes(&monitor, &local) => {}
             // Each connection then checks the expiry of its credentials again.
             () = clock::watch_forward_steps(|| local.registry.announce()) => {}
         }
         local.registry.announce();
-        broker.cluster.liveness.lease.reset();
+        monitor.cluster.liveness.lease.reset();
         local.tasks.close();
         local.tasks.wait().await;
-        broker.cluster.dispatch.set_incarnation(None);
+        monitor.cluster.dispatch.set_incarnation(None);
     }
 }
 
 /// Tells the connections when the lease, the drain stage or the policy changes, so that none of them
 /// waits on a list that all share. Never returns.
-async fn announce_changes(broker: &Broker, local: &LocalIncarnation) {
+async fn announce_changes(monitor: &Monitor, local: &LocalIncarnation) {
     let (mut lease, mut stage) = (
-        broker.cluster.liveness.lease.watch(),
-        broker.membership.drain.watch(),
+        monitor.cluster.liveness.lease.watch(),
+        monitor.membership.drain.watch(),
     );
-    let mut access = broker.cluster.dispatch.access.subscribe();
+    let mut access = monitor.cluster.dispatch.access.subscribe();
     loop {
         local.registry.announce();
         // The senders live as long as the broker.
@@ -100,12 +103,18 @@ async fn announce_changes(broker: &Broker, local: &LocalIncarnation) {
 }
 
 /// Obtains an incarnation from shard 0, retrying indefinitely.
-async fn begin(broker: &Broker) -> Incarnation {
+async fn begin(monitor: &Monitor) -> Incarnation {
     // A new log must first receive all data and become a voter in every shard.
-    while !broker.cluster.shards.votes_everywhere() {
-        let is_missing =
-            |peer: &NodeId| broker.cluster.liveness.heard.reachable_for(*peer).is_zero();
-        let missing: Vec<NodeId> = broker
+    while !monitor.cluster.shards.votes_everywhere() {
+        let is_missing = |peer: &NodeId| {
+            monitor
+                .cluster
+                .liveness
+                .heard
+                .reachable_for(*peer)
+                .is_zero()
+        };
+        let missing: Vec<NodeId> = monitor
             .cluster
             .peers()
             .into_iter()
@@ -119,26 +128,26 @@ async fn begin(broker: &Broker) -> Incarnation {
                 listed(&missing)
             );
         }
-        broker.cluster.health.fail(Check::CaughtUp, &reason);
+        monitor.cluster.health.fail(Check::CaughtUp, &reason);
         sleep(RETRY_DELAY).await;
     }
-    let (node, replica) = (broker.cluster.node, Some(broker.cluster.shards.own()));
+    let (node, replica) = (monitor.cluster.node, Some(monitor.cluster.shards.own()));
     let command = [Command::NodeUp { node, replica }];
     let mut reminder = Reminder::default();
     loop {
-        if let Some(reason) = migration::obstacle(&broker.cluster) {
-            broker.cluster.health.fail(Check::CaughtUp, &reason);
+        if let Some(reason) = migration::obstacle(&monitor.cluster) {
+            monitor.cluster.health.fail(Check::CaughtUp, &reason);
             if reminder.is_due() {
                 tracing::error!(reason, "cannot serve at this cluster version");
             }
             sleep(RETRY_DELAY).await;
             continue;
         }
-        if !may_begin(broker) {
+        if !may_begin(monitor) {
             sleep(POLL_INTERVAL).await;
             continue;
         }
-        match broker
+        match monitor
             .cluster
             .propose_idempotent(ShardId::ZERO, &command)
             .await
@@ -149,7 +158,7 @@ async fn begin(broker: &Broker) -> Incarnation {
                 }
             }
             Err(error) => {
-                broker
+                monitor
                     .cluster
                     .health
                     .fail(Check::CaughtUp, "waiting for a quorum in shard 0");
@@ -162,31 +171,30 @@ async fn begin(broker: &Broker) -> Incarnation {
 
 /// Returns whether an incarnation may start; if not, a health check reports the reason. Peers wait
 /// for every live incarnation, so none may start that they cannot work with.
-fn may_begin(broker: &Broker) -> bool {
-    if broker.membership.histories.is_excluded() {
+fn may_begin(monitor: &Monitor) -> bool {
+    if monitor.membership.histories.is_excluded() {
         return false;
     }
-    if broker.membership.leaves() {
-        broker.cluster.health.fail(Check::Membership, REMOVED);
+    if monitor.membership.leaves() {
+        monitor.cluster.health.fail(Check::Membership, REMOVED);
         return false;
     }
-    broker.cluster.health.pass(Check::Membership);
-    let partitioned = why_partitioned(broker);
+    monitor.cluster.health.pass(Check::Membership);
+    let partitioned = why_partitioned(monitor);
     partitioned
-        .inspect(|reason| broker.cluster.health.fail(Check::CaughtUp, reason))
+        .inspect(|reason| monitor.cluster.health.fail(Check::CaughtUp, reason))
         .is_none()
 }
 
 /// Declares this node's incarnation down during a graceful shutdown, so that its peers need not
 /// wait for `cluster.node_down_after`. They cannot detect it sooner otherwise: a deleted pod does
 /// not even refuse connections.
-pub(crate) async fn retire(broker: &Broker, local: &LocalIncarnation) {
+pub(crate) async fn retire(cluster: &Cluster, local: &LocalIncarnation) {
     local.ended.cancel();
     let IncarnationId { node, incarnation } = local.id;
     let command = [Command::NodeDown { node, incarnation }];
     let declared = async {
-        while broker
-            .cluster
+        while cluster
             .propose_idempotent(ShardId::ZERO, &command)
             .await
             .is_err()
@@ -194,7 +202,7 @@ pub(crate) async fn retire(broker: &Broker, local: &LocalIncarnation) {
             sleep(POLL_INTERVAL).await;
         }
     };
-    if timeout(broker.config.cluster.election_timeout.1, declared)
+    if timeout(cluster.config.cluster.election_timeout.1, declared)
         .await
         .is_err()
     {
@@ -221,41 +229,41 @@ pub(crate) async fn apply_committed(local: &LocalIncarnation) -> bool {
 /// Waits until this incarnation has applied all earlier entries in every shard, has the
 /// announcements of every node that is not declared down, and is connected to each of them in both
 /// directions. If two nodes cannot reach each other, one of them must not serve.
-async fn catch_up(broker: &Broker, local: &LocalIncarnation) {
-    broker
+async fn catch_up(monitor: &Monitor, local: &LocalIncarnation) {
+    monitor
         .cluster
         .health
         .fail(Check::CaughtUp, "catching up with the shards");
     apply_committed(local).await;
-    repeat_declarations(broker, local);
+    repeat_declarations(monitor, local);
     loop {
-        let changed = broker.cluster.dispatch.incarnations_changed.notified();
-        let unknown = broker
+        let changed = monitor.cluster.dispatch.incarnations_changed.notified();
+        let unknown = monitor
             .cluster
             .live_nodes()
             .into_iter()
             .find(|(peer, incarnation)| {
-                *peer != broker.cluster.node
-                    && !(broker.cluster.dispatch.routes.knows(*peer, *incarnation)
+                *peer != monitor.cluster.node
+                    && !(monitor.cluster.dispatch.routes.knows(*peer, *incarnation)
                         && local.is_connected_to(*peer, *incarnation))
             });
         let Some((peer, _)) = unknown else { break };
-        let reason = migration::obstacle(&broker.cluster)
+        let reason = migration::obstacle(&monitor.cluster)
             .unwrap_or_else(|| format!("waiting to synchronize subscriptions with node {peer}"));
-        broker.cluster.health.fail(Check::CaughtUp, &reason);
+        monitor.cluster.health.fail(Check::CaughtUp, &reason);
         // Also poll, because the announcements may arrive through a third node.
         drop(timeout(RETRY_DELAY, changed).await);
     }
     local.set_ready();
-    migration::complete(&broker.cluster).await;
-    broker.cluster.health.pass(Check::CaughtUp);
+    migration::complete(&monitor.cluster).await;
+    monitor.cluster.health.pass(Check::CaughtUp);
     tracing::info!(incarnation = %local.id.incarnation, "caught up");
 }
 
 /// Proposes `NodeDown` again for declarations that this process did not see applied. Like those in
 /// `Dispatch::node_down`, they must precede everything that this incarnation proposes for clients.
-fn repeat_declarations(broker: &Broker, local: &LocalIncarnation) {
-    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
+fn repeat_declarations(monitor: &Monitor, local: &LocalIncarnation) {
+    let Some(zero) = monitor.cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     let incarnations = zero.overview().incarnations.clone();

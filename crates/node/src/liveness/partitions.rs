@@ -10,58 +10,58 @@ use raft_store::NodeId;
 
 use crate::base::node_list::listed;
 use crate::base::ticks;
-use crate::broker::Broker;
 use crate::cluster::disk_speed::{disk_speed, is_stalled};
 use crate::cluster::health::Check;
+use crate::liveness::Monitor;
 use crate::membership::drain::Stage;
 use crate::metrics::BROKEN_LINKS;
 
 /// Monitors the serving set and acts on it until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(monitor: Arc<Monitor>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     loop {
         tick.tick().await;
-        let replicas = replicas(&broker);
-        let set = broker
+        let replicas = replicas(&monitor);
+        let set = monitor
             .cluster
             .liveness
-            .serving_set(role(&broker), &replicas);
+            .serving_set(role(&monitor), &replicas);
         let outside = replicas
             .members
             .iter()
             .copied()
             .filter(|node| set.is_outside(*node));
-        broker.cluster.shards.set_unfit_to_lead(outside.collect());
-        let must_step_down = broker.cluster.liveness.follow_serving_set(&set, &replicas);
-        report(&broker, &set);
+        monitor.cluster.shards.set_unfit_to_lead(outside.collect());
+        let must_step_down = monitor.cluster.liveness.follow_serving_set(&set, &replicas);
+        report(&monitor, &set);
         if must_step_down {
-            broker.cluster.shards.step_down().await;
+            monitor.cluster.shards.step_down().await;
         }
     }
 }
 
 /// Returns the reason why this node may not start an incarnation, or `None` if it may.
-pub(super) fn why_partitioned(broker: &Broker) -> Option<String> {
-    let set = broker
+pub(super) fn why_partitioned(monitor: &Monitor) -> Option<String> {
+    let set = monitor
         .cluster
         .liveness
-        .serving_set(role(broker), &replicas(broker));
-    stall(broker).or_else(|| objection(&set, broker.cluster.node))
+        .serving_set(role(monitor), &replicas(monitor));
+    stall(monitor).or_else(|| objection(&set, monitor.cluster.node))
 }
 
 /// Returns what the local replicas show about the cluster.
-pub(super) fn replicas(broker: &Broker) -> Replicas {
-    let members = broker.cluster.members();
+pub(super) fn replicas(monitor: &Monitor) -> Replicas {
+    let members = monitor.cluster.members();
     let counted = BTreeSet::from([members.counted().collect()]);
     let mut replicas = Replicas {
         members: members.members.keys().copied().collect(),
-        live: broker.cluster.live_nodes(),
+        live: monitor.cluster.live_nodes(),
         quorums: counted.clone(),
         led_quorums: counted,
         leaders: BTreeSet::new(),
     };
-    for shard in broker.cluster.shards.iter() {
-        let voter_sets = broker.cluster.shards.voter_sets(shard.id());
+    for shard in monitor.cluster.shards.iter() {
+        let voter_sets = monitor.cluster.shards.voter_sets(shard.id());
         if shard.is_leader() {
             replicas.led_quorums.extend(voter_sets.iter().cloned());
         }
@@ -71,49 +71,49 @@ pub(super) fn replicas(broker: &Broker) -> Replicas {
     replicas
 }
 
-fn role(broker: &Broker) -> Role {
-    let members = broker.cluster.members();
-    let has_caught_up = broker
+fn role(monitor: &Monitor) -> Role {
+    let members = monitor.cluster.members();
+    let has_caught_up = monitor
         .cluster
         .dispatch
         .incarnation()
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
-    let stage = broker.membership.drain.stage();
+    let stage = monitor.membership.drain.stage();
     Role {
-        votes: broker.cluster.shards.votes_everywhere(),
+        votes: monitor.cluster.shards.votes_everywhere(),
         serves: has_caught_up
             && stage == Stage::Serving
-            && members.counted().any(|node| node == broker.cluster.node),
+            && members.counted().any(|node| node == monitor.cluster.node),
         drained: stage == Stage::Drained,
-        disk: disk_speed(&broker.cluster),
+        disk: disk_speed(&monitor.cluster),
     }
 }
 
 /// Updates the health checks and the gauge.
-fn report(broker: &Broker, set: &ServingSet) {
+fn report(monitor: &Monitor, set: &ServingSet) {
     let broken_links =
-        u8::try_from(broker.cluster.liveness.broken_links().len()).unwrap_or(u8::MAX);
+        u8::try_from(monitor.cluster.liveness.broken_links().len()).unwrap_or(u8::MAX);
     gauge!(BROKEN_LINKS).set(f64::from(broken_links));
-    match stall(broker) {
-        Some(reason) => broker.cluster.health.fail(Check::Fsync, &reason),
-        None => broker.cluster.health.pass(Check::Fsync),
+    match stall(monitor) {
+        Some(reason) => monitor.cluster.health.fail(Check::Fsync, &reason),
+        None => monitor.cluster.health.pass(Check::Fsync),
     }
-    match problem(broker, set) {
-        Some(reason) => broker.cluster.health.fail(Check::Reachability, &reason),
-        None => broker.cluster.health.pass(Check::Reachability),
+    match problem(monitor, set) {
+        Some(reason) => monitor.cluster.health.fail(Check::Reachability, &reason),
+        None => monitor.cluster.health.pass(Check::Reachability),
     }
 }
 
-fn stall(broker: &Broker) -> Option<String> {
-    is_stalled(&broker.cluster).then(|| "a Raft log write is stalled: check the disk".to_owned())
+fn stall(monitor: &Monitor) -> Option<String> {
+    is_stalled(&monitor.cluster).then(|| "a Raft log write is stalled: check the disk".to_owned())
 }
 
 /// Returns the reason why clients should not be sent to this node, if any.
-fn problem(broker: &Broker, set: &ServingSet) -> Option<String> {
-    if broker.cluster.liveness.is_outside(broker.cluster.node) && !is_stalled(&broker.cluster) {
-        return objection(set, broker.cluster.node);
+fn problem(monitor: &Monitor, set: &ServingSet) -> Option<String> {
+    if monitor.cluster.liveness.is_outside(monitor.cluster.node) && !is_stalled(&monitor.cluster) {
+        return objection(set, monitor.cluster.node);
     }
-    let leader = broker.cluster.liveness.unreachable_leader()?;
+    let leader = monitor.cluster.liveness.unreachable_leader()?;
     Some(format!(
         "cannot reach node {leader}, which leads a shard: writes to that shard cannot complete"
     ))

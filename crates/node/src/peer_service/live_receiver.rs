@@ -21,7 +21,7 @@ use crate::base::proto::{
     LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, SharedOutcome,
     SharedOutcomeKind,
 };
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::with_deferred_wakeups;
@@ -40,7 +40,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One incoming stream of one peer incarnation.
 pub(super) struct LiveReceiver {
-    pub(super) broker: Arc<Broker>,
+    pub(super) cluster: Arc<Cluster>,
     pub(super) received: Arc<ReceivedItems>,
     pub(super) local: Arc<LocalIncarnation>,
     pub(super) peer: NodeId,
@@ -131,7 +131,7 @@ impl LiveReceiver {
     /// Waits until this node has applied what the sender of a retained message had. After a timeout,
     /// nothing waits until the replicas have reached those positions, which `overdue` keeps.
     async fn wait_for_replicas(&self, batch: &[LiveItem], overdue: &mut Vec<u64>) {
-        let routes = &self.broker.cluster.dispatch.routes;
+        let routes = &self.cluster.dispatch.routes;
         let has_applied = |needed: &[u64]| routes.applied().zip(needed).all(|(own, at)| own >= *at);
         let needed = batch.iter().rev().find_map(|item| {
             let Some(ItemKind::Publish(publish)) = &item.kind else {
@@ -167,7 +167,7 @@ impl LiveReceiver {
     }
 
     fn take(&self, item: LiveItem) -> Result<(), Status> {
-        if self.broker.cluster.dispatch.is_over(self.peer, self.from) {
+        if self.cluster.dispatch.is_over(self.peer, self.from) {
             return Err(Status::failed_precondition(OVER));
         }
         let between = (self.from, self.local.id.incarnation);
@@ -180,7 +180,7 @@ impl LiveReceiver {
     }
 
     fn take_kind(&self, sequence: u64, kind: ItemKind) -> Result<(), Status> {
-        let routes = &self.broker.cluster.dispatch.routes;
+        let routes = &self.cluster.dispatch.routes;
         match kind {
             ItemKind::Publish(publish) => self.deliver(sequence, publish)?,
             ItemKind::Announcement(announcement) => {
@@ -197,11 +197,7 @@ impl LiveReceiver {
             ItemKind::Snapshot(snapshot) => {
                 let filters = announcements(&snapshot.filters, &snapshot.members)?;
                 routes.announced_all(self.peer, (self.from, snapshot.number), filters);
-                self.broker
-                    .cluster
-                    .dispatch
-                    .incarnations_changed
-                    .notify_waiters();
+                self.cluster.dispatch.incarnations_changed.notify_waiters();
             }
             ItemKind::Fence(fence) => {
                 self.local

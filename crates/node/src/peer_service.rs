@@ -24,11 +24,11 @@ use crate::base::proto::{
     HeartbeatReply, HeartbeatRequest, LiveAck, LiveFrame, LiveHello, RefusesReply, RefusesRequest,
     StatisticsReply, StatisticsRequest,
 };
-use crate::broker::Broker;
 use crate::cluster::peer_requests::{announcements, another_cluster, filter, is_over, member};
-use crate::cluster::{failure_detection, former_wills, heartbeat, statistics};
+use crate::cluster::{Cluster, former_wills, statistics};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::received::ReceivedItems;
+use crate::liveness::{Monitor, failure_detection, heartbeat};
 
 /// The status message for a call from or to an incarnation that has ended.
 pub(super) const OVER: &str = "this incarnation was declared down";
@@ -41,15 +41,17 @@ const SEEN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Serves requests from this node's peers.
 #[derive(Clone, Debug)]
 pub(crate) struct PeerService {
-    broker: Arc<Broker>,
+    monitor: Arc<Monitor>,
+    cluster: Arc<Cluster>,
     received: Arc<ReceivedItems>,
 }
 
 impl PeerService {
     /// Returns the tonic service to mount on the cluster port.
-    pub(crate) fn server(broker: Arc<Broker>) -> PeersServer<Self> {
+    pub(crate) fn server(monitor: Arc<Monitor>, cluster: Arc<Cluster>) -> PeersServer<Self> {
         let service = Self {
-            broker,
+            monitor,
+            cluster,
             received: Arc::new(ReceivedItems::default()),
         };
         PeersServer::new(service)
@@ -58,8 +60,7 @@ impl PeerService {
     }
 
     fn incarnation(&self) -> Result<Arc<LocalIncarnation>, Status> {
-        self.broker
-            .cluster
+        self.cluster
             .dispatch
             .incarnation()
             .ok_or_else(|| Status::unavailable("no incarnation yet"))
@@ -86,8 +87,8 @@ impl Peers for PeerService {
             cluster,
         } = hello;
         let from_incarnation = Incarnation(from_incarnation);
-        let peer = member(&self.broker.cluster, &cluster, from)?;
-        if is_over(&self.broker.cluster, peer, from_incarnation) {
+        let peer = member(&self.cluster, &cluster, from)?;
+        if is_over(&self.cluster, peer, from_incarnation) {
             return Err(Status::failed_precondition(OVER));
         }
         let local = self.incarnation()?;
@@ -115,7 +116,7 @@ impl Peers for PeerService {
             .await
             .map_err(|_gone| Status::cancelled("stream closed"))?;
         let stream = LiveReceiver {
-            broker: Arc::clone(&self.broker),
+            cluster: Arc::clone(&self.cluster),
             received: Arc::clone(&self.received),
             local: Arc::clone(&local),
             peer,
@@ -136,7 +137,7 @@ impl Peers for PeerService {
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatReply>, Status> {
-        heartbeat::reply(&self.broker, request.into_inner()).map(Response::new)
+        heartbeat::reply(&self.monitor, request.into_inner()).map(Response::new)
     }
 
     async fn await_seen(
@@ -146,14 +147,13 @@ impl Peers for PeerService {
         let needed = needed(request.get_ref())?;
         let seen = async {
             if request.get_ref().delivered {
-                former_wills::delivered_here(&self.broker.cluster, &needed).await;
+                former_wills::delivered_here(&self.cluster, &needed).await;
             } else {
-                self.broker.cluster.dispatch.routes.has_seen(&needed).await;
+                self.cluster.dispatch.routes.has_seen(&needed).await;
             }
         };
         let seen = timeout(SEEN_TIMEOUT, seen).await.is_ok();
         let long_over = self
-            .broker
             .cluster
             .expired_nodes()
             .into_iter()
@@ -162,7 +162,7 @@ impl Peers for PeerService {
         Ok(Response::new(AwaitSeenReply {
             seen,
             long_over,
-            lease_ms: self.broker.cluster.liveness.lease.duration_ms(),
+            lease_ms: self.cluster.liveness.lease.duration_ms(),
             idle: !self.incarnation().is_ok_and(|local| local.is_ready()),
         }))
     }
@@ -172,7 +172,7 @@ impl Peers for PeerService {
         request: Request<RefusesRequest>,
     ) -> Result<Response<RefusesReply>, Status> {
         let refuses =
-            failure_detection::probe_as_witness(&self.broker, &request.into_inner()).await?;
+            failure_detection::probe_as_witness(&self.monitor, &request.into_inner()).await?;
         Ok(Response::new(RefusesReply { refuses }))
     }
 
@@ -180,12 +180,10 @@ impl Peers for PeerService {
         &self,
         request: Request<StatisticsRequest>,
     ) -> Result<Response<StatisticsReply>, Status> {
-        if request.get_ref().cluster != self.broker.config.cluster.name {
+        if request.get_ref().cluster != self.cluster.config.cluster.name {
             return Err(another_cluster("a node", &request.get_ref().cluster));
         }
-        Ok(Response::new(statistics::of_this_node(
-            &self.broker.cluster,
-        )))
+        Ok(Response::new(statistics::of_this_node(&self.cluster)))
     }
 
     async fn announced(
@@ -194,12 +192,7 @@ impl Peers for PeerService {
     ) -> Result<Response<AnnouncedReply>, Status> {
         let node = u16::try_from(request.into_inner().node)
             .map_err(|_range| Status::invalid_argument("invalid node ID"))?;
-        let known = self
-            .broker
-            .cluster
-            .dispatch
-            .routes
-            .announcements_of(NodeId(node));
+        let known = self.cluster.dispatch.routes.announcements_of(NodeId(node));
         let Some(((incarnation, number), filters)) = known else {
             return Ok(Response::new(AnnouncedReply::default()));
         };

@@ -15,11 +15,10 @@ use tonic::Status;
 use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{AnnouncedReply, AnnouncedRequest, HeartbeatReply, HeartbeatRequest};
 use crate::base::{clock, ticks};
-use crate::broker::Broker;
-use crate::cluster::encoding::grant_from_proto;
-use crate::cluster::gossip;
 use crate::cluster::peer_requests::announcements;
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::liveness::encoding::grant_from_proto;
+use crate::liveness::{Monitor, gossip};
 use crate::membership::drain::Stage;
 use crate::metrics::count;
 
@@ -32,28 +31,28 @@ const EXTRA_DELAY: Duration = Duration::from_millis(20);
 static PADDING: [u8; 9000] = [0; 9000];
 
 /// Sends heartbeats to one peer until the task is aborted.
-pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
-    let mut client = PeersClient::new(broker.cluster.shards.dialer().channel(peer));
-    let mut tick = ticks::every(broker.cluster.beat());
+pub(crate) async fn run(monitor: Arc<Monitor>, peer: NodeId) {
+    let mut client = PeersClient::new(monitor.cluster.shards.dialer().channel(peer));
+    let mut tick = ticks::every(monitor.cluster.beat());
     let mut up = None;
     let mut padded_at = None;
     loop {
         // Created first, so that a link that comes up during the heartbeat is not missed.
-        let link_up = broker.cluster.liveness.reachability.link_up.notified();
-        let local = broker.cluster.dispatch.incarnation();
+        let link_up = monitor.cluster.liveness.reachability.link_up.notified();
+        let local = monitor.cluster.dispatch.incarnation();
         let is_padded = padded_at.is_none_or(|at| {
-            clock::now().saturating_sub(at) >= 2 * broker.cluster.liveness.lease.duration()
+            clock::now().saturating_sub(at) >= 2 * monitor.cluster.liveness.lease.duration()
         });
-        let request = request(&broker, local.as_deref(), is_padded);
-        let responded = beat(&broker, local.as_deref(), peer, &mut client, request).await;
-        if broker.cluster.liveness.reachability.is_failing(peer) {
+        let request = request(&monitor, local.as_deref(), is_padded);
+        let responded = beat(&monitor, local.as_deref(), peer, &mut client, request).await;
+        if monitor.cluster.liveness.reachability.is_failing(peer) {
             padded_at = None;
         } else if is_padded {
             padded_at = Some(clock::now());
         }
         if local.is_some() && up.replace(responded) != Some(responded) {
             count::peer_up(peer.0, responded);
-            let address = broker.cluster.address_of(peer);
+            let address = monitor.cluster.address_of(peer);
             if responded {
                 tracing::info!(%peer, address, "peer is responding to heartbeats");
             } else {
@@ -67,82 +66,86 @@ pub(crate) async fn run(broker: Arc<Broker>, peer: NodeId) {
     }
 }
 
-fn request(broker: &Broker, local: Option<&LocalIncarnation>, is_padded: bool) -> HeartbeatRequest {
+fn request(
+    monitor: &Monitor,
+    local: Option<&LocalIncarnation>,
+    is_padded: bool,
+) -> HeartbeatRequest {
     HeartbeatRequest {
-        from: u32::from(broker.cluster.node.0),
+        from: u32::from(monitor.cluster.node.0),
         from_incarnation: local.map_or(0, |local| local.id.incarnation.0),
-        cluster: broker.config.cluster.name.clone(),
-        draining: broker.membership.drain.stage() != Stage::Serving,
-        gossip: Some(gossip::outgoing(broker)),
+        cluster: monitor.cluster.config.cluster.name.clone(),
+        draining: monitor.membership.drain.stage() != Stage::Serving,
+        gossip: Some(gossip::outgoing(monitor)),
         padding: Bytes::from_static(if is_padded { &PADDING } else { &[] }),
     }
 }
 
 /// Sends the request, and returns the reply if it comes from the expected node and history.
 async fn exchange(
-    broker: &Broker,
+    monitor: &Monitor,
     request: HeartbeatRequest,
     peer: NodeId,
     client: &mut PeersClient<PeerChannel>,
 ) -> Result<HeartbeatReply, Status> {
     let reply = timeout(
-        broker.cluster.liveness.lease.duration(),
+        monitor.cluster.liveness.lease.duration(),
         client.heartbeat(request),
     )
     .await;
     let mut reply = reply
         .map_err(|_elapsed| Status::deadline_exceeded("timeout"))??
         .into_inner();
-    let gossip = gossip::check(broker, peer, reply.gossip.take())?;
-    broker
+    let gossip = gossip::check(monitor, peer, reply.gossip.take())?;
+    monitor
         .cluster
         .liveness
         .reachability
         .responded(peer, gossip.process);
-    gossip::receive(broker, peer, gossip);
+    gossip::receive(monitor, peer, gossip);
     Ok(reply)
 }
 
 /// Sends one heartbeat. Returns whether the peer granted a lease or reported that the incarnation
 /// has ended.
 async fn beat(
-    broker: &Broker,
+    monitor: &Monitor,
     local: Option<&LocalIncarnation>,
     peer: NodeId,
     client: &mut PeersClient<PeerChannel>,
     request: HeartbeatRequest,
 ) -> bool {
     let (sent, announces_drain) = (clock::now(), request.draining);
-    let reply = match exchange(broker, request, peer, client).await {
+    let reply = match exchange(monitor, request, peer, client).await {
         Ok(reply) => reply,
         Err(status) => {
             tracing::debug!(%peer, %status, "heartbeat failed");
-            broker.cluster.liveness.reachability.failed(peer);
+            monitor.cluster.liveness.reachability.failed(peer);
             return false;
         }
     };
-    broker
+    monitor
         .resources
         .responsiveness
         .record(peer, clock::now().saturating_sub(sent));
     let is_starting = reply.incarnation == 0;
     let (grant, seen) = (
         grant_from_proto(reply),
-        broker.cluster.dispatch.routes.seen(),
+        monitor.cluster.dispatch.routes.seen(),
     );
-    broker.cluster.liveness.on_reply(peer, sent, &grant, &seen);
+    monitor.cluster.liveness.on_reply(peer, sent, &grant, &seen);
     if matches!(grant, Grant::Granted(_) | Grant::NotReady(_)) {
-        broker.cluster.reports.record_starting(peer, is_starting);
+        monitor.cluster.reports.record_starting(peer, is_starting);
         if announces_drain {
-            broker.cluster.reports.record_drain_confirmed(peer, sent);
+            monitor.cluster.reports.record_drain_confirmed(peer, sent);
         }
     }
     match (grant, local) {
         (Grant::Granted(terms), Some(local)) => {
             count::peer_rtt(peer.0, clock::now().saturating_sub(sent));
-            renew(broker);
+            renew(monitor);
             for node in missing_announcements(&terms.needed, &seen) {
-                fetch_announcements(broker, local, node, client).await;
+                fetch_announcements(monitor, local, node, client).await;
             }
             true
         }
@@ -156,28 +159,28 @@ async fn beat(
 }
 
 /// Reevaluates the lease at short intervals until the node stops.
-pub(crate) async fn keep_lease(broker: Arc<Broker>) {
+pub(crate) async fn keep_lease(monitor: Arc<Monitor>) {
     let mut tick = ticks::every(RENEW_INTERVAL);
     loop {
         tick.tick().await;
-        renew(&broker);
+        renew(&monitor);
     }
 }
 
-fn renew(broker: &Broker) {
-    let ready = broker
+fn renew(monitor: &Monitor) {
+    let ready = monitor
         .cluster
         .dispatch
         .incarnation()
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
-    let seen = broker.cluster.dispatch.routes.seen();
+    let seen = monitor.cluster.dispatch.routes.seen();
     // Read the members after `seen`, so that the majority reflects every change in `seen`.
-    broker
+    monitor
         .cluster
         .liveness
         .lease
-        .count_with(&broker.cluster.members(), broker.cluster.node);
-    broker.cluster.liveness.lease.renew(&seen, ready);
+        .count_with(&monitor.cluster.members(), monitor.cluster.node);
+    monitor.cluster.liveness.lease.renew(&seen, ready);
 }
 
 /// Returns the nodes for which the peer has newer announcements than this node.
@@ -196,19 +199,19 @@ fn missing_announcements(needed: &Seen, seen: &Seen) -> Vec<NodeId> {
 
 /// Fetches from a peer the announcements of a third node that this node has missed.
 async fn fetch_announcements(
-    broker: &Broker,
+    monitor: &Monitor,
     local: &LocalIncarnation,
     node: NodeId,
     client: &mut PeersClient<PeerChannel>,
 ) {
-    if node == broker.cluster.node {
+    if node == monitor.cluster.node {
         return;
     }
     let request = AnnouncedRequest {
         node: u32::from(node.0),
     };
     let Ok(Ok(reply)) = timeout(
-        broker.cluster.liveness.lease.duration(),
+        monitor.cluster.liveness.lease.duration(),
         client.announced(request),
     )
     .await
@@ -227,7 +230,7 @@ async fn fetch_announcements(
         Ok(filters) => {
             let position = (Incarnation(position.incarnation), position.number);
             local.peer_up(node, position.0);
-            broker
+            monitor
                 .cluster
                 .dispatch
                 .routes

@@ -15,10 +15,10 @@ use tonic::Status;
 
 use crate::base::proto::RefusesRequest;
 use crate::base::ticks;
-use crate::broker::Broker;
-use crate::cluster::partitions::replicas;
 use crate::cluster::peer_requests::another_cluster;
 use crate::cluster::proposal::propose_as_leader;
+use crate::liveness::Monitor;
+use crate::liveness::partitions::replicas;
 
 /// How long a peer's report that it is draining stays valid, beyond `cluster.node_down_after`.
 const DRAIN_REPORT_GRACE: Duration = Duration::from_secs(10);
@@ -28,50 +28,50 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 const WITNESS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Watches the peers until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(monitor: Arc<Monitor>) {
     let mut tick = ticks::every(POLL_INTERVAL);
-    let mut detector = FailureDetector::new(&broker.cluster.liveness);
+    let mut detector = FailureDetector::new(&monitor.cluster.liveness);
     loop {
         tick.tick().await;
         // An excluded node must not write to its data directory.
         let leads =
-            broker.cluster.leads(ShardId::ZERO) && !broker.membership.histories.is_excluded();
-        let voters = leads.then(|| broker.cluster.shards.voter_sets(ShardId::ZERO));
+            monitor.cluster.leads(ShardId::ZERO) && !monitor.membership.histories.is_excluded();
+        let voters = leads.then(|| monitor.cluster.shards.voter_sets(ShardId::ZERO));
         for failure in detector.poll(
-            &broker.cluster.liveness,
-            &replicas(&broker),
+            &monitor.cluster.liveness,
+            &replicas(&monitor),
             voters.as_deref(),
         ) {
             let why = match failure.reason {
-                Reason::MissedHeartbeat if !has_died(&broker, failure.node).await => continue,
+                Reason::MissedHeartbeat if !has_died(&monitor, failure.node).await => continue,
                 Reason::MissedHeartbeat | Reason::Silent => "silent",
                 Reason::Partitioned => "partitioned from the majority",
             };
-            declare_down(&broker, failure.node, failure.incarnation, why).await;
+            declare_down(&monitor, failure.node, failure.incarnation, why).await;
         }
     }
 }
 
 /// Returns whether a peer's host refuses connections from both this node and another one.
-async fn has_died(broker: &Broker, peer: NodeId) -> bool {
-    broker
+async fn has_died(monitor: &Monitor, peer: NodeId) -> bool {
+    monitor
         .cluster
         .shards
         .dialer()
         .is_refused(peer, PROBE_TIMEOUT)
         .await
-        && has_witness(broker, peer).await
+        && has_witness(monitor, peer).await
 }
 
-async fn declare_down(broker: &Broker, node: NodeId, incarnation: Incarnation, why: &str) {
+async fn declare_down(monitor: &Monitor, node: NodeId, incarnation: Incarnation, why: &str) {
     // Log only once: a proposal that fails is retried on every tick.
-    if broker
+    if monitor
         .cluster
         .reports
         .is_first_declaration(node, incarnation)
     {
-        let report_age_max = broker.config.cluster.node_down_after + DRAIN_REPORT_GRACE;
-        if broker
+        let report_age_max = monitor.cluster.config.cluster.node_down_after + DRAIN_REPORT_GRACE;
+        if monitor
             .cluster
             .reports
             .draining(report_age_max)
@@ -83,23 +83,23 @@ async fn declare_down(broker: &Broker, node: NodeId, incarnation: Incarnation, w
         }
     }
     let command = [Command::NodeDown { node, incarnation }];
-    propose_as_leader(&broker.cluster, ShardId::ZERO, &command).await;
+    propose_as_leader(&monitor.cluster, ShardId::ZERO, &command).await;
 }
 
 /// Returns whether another node also finds the peer's port closed. If only this node is refused,
 /// the cause may be a firewall between the two.
-async fn has_witness(broker: &Broker, peer: NodeId) -> bool {
-    let live = broker.cluster.live_nodes();
-    let others = broker
+async fn has_witness(monitor: &Monitor, peer: NodeId) -> bool {
+    let live = monitor.cluster.live_nodes();
+    let others = monitor
         .cluster
         .visibility
-        .clients(&broker.cluster)
+        .clients(&monitor.cluster)
         .into_iter();
     let others = others.filter(|(node, _)| *node != peer && live.contains_key(node));
     let probes: FuturesUnordered<_> = others
         .map(|(_, mut client)| {
             let request = RefusesRequest {
-                cluster: broker.config.cluster.name.clone(),
+                cluster: monitor.cluster.config.cluster.name.clone(),
                 node: u32::from(peer.0),
             };
             async move {
@@ -115,16 +115,16 @@ async fn has_witness(broker: &Broker, peer: NodeId) -> bool {
 
 /// Probes, on behalf of another node, whether a peer's host refuses connections.
 pub(crate) async fn probe_as_witness(
-    broker: &Broker,
+    monitor: &Monitor,
     request: &RefusesRequest,
 ) -> Result<bool, Status> {
-    if request.cluster != broker.config.cluster.name {
+    if request.cluster != monitor.cluster.config.cluster.name {
         return Err(another_cluster("a node", &request.cluster));
     }
     let node = u16::try_from(request.node).ok().map(NodeId);
-    let node = node.filter(|node| broker.cluster.is_member(*node));
+    let node = node.filter(|node| monitor.cluster.is_member(*node));
     let node = node.ok_or_else(|| Status::invalid_argument("unknown node ID"))?;
-    Ok(broker
+    Ok(monitor
         .cluster
         .shards
         .dialer()

@@ -8,13 +8,13 @@ use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, Shard, ShardId};
 use tonic::Status;
 
 use crate::base::proto::{CommittedEntry, Gossip, Serving};
-use crate::broker::Broker;
-use crate::cluster::encoding::{report_from_proto, report_to_proto};
 use crate::cluster::migration::SERVING_VERSION_MIN;
+use crate::liveness::Monitor;
+use crate::liveness::encoding::{report_from_proto, report_to_proto};
 
 /// Builds the gossip that this node sends to a peer.
-pub(crate) fn outgoing(broker: &Broker) -> Gossip {
-    let history = broker.cluster.shards.history();
+pub(crate) fn outgoing(monitor: &Monitor) -> Gossip {
+    let history = monitor.cluster.shards.history();
     let committed = history
         .committed()
         .into_iter()
@@ -24,13 +24,13 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
             leader: id.leader,
             index: id.index,
         });
-    let is_impaired = broker.resources.is_impaired();
-    let round_trip = broker.resources.responsiveness.majority_round_trip();
+    let is_impaired = monitor.resources.is_impaired();
+    let round_trip = monitor.resources.responsiveness.majority_round_trip();
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX).max(1);
     Gossip {
         is_impaired,
         majority_round_trip_us: round_trip.map_or(0, micros),
-        replica: broker.cluster.shards.own().0,
+        replica: monitor.cluster.shards.own().0,
         process: *PROCESS,
         batch_format: BATCH_FORMAT,
         directory: match history.provenance() {
@@ -38,7 +38,7 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
             Provenance::Unknown | Provenance::Known(_) => 0,
         },
         committed: committed.collect(),
-        reports: broker
+        reports: monitor
             .cluster
             .liveness
             .reachability
@@ -46,18 +46,18 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
             .into_iter()
             .map(report_to_proto)
             .collect(),
-        serving: broker.cluster.leased().map(|_| Serving {
-            has_capacity: !broker.resources.is_under_pressure()
-                && broker.cluster.health.is_ready()
+        serving: monitor.cluster.leased().map(|_| Serving {
+            has_capacity: !monitor.resources.is_under_pressure()
+                && monitor.cluster.health.is_ready()
                 && !is_impaired
-                && broker.resources.stalls.acknowledges(),
-            applied_index: broker
+                && monitor.resources.stalls.acknowledges(),
+            applied_index: monitor
                 .cluster
                 .shards
                 .iter()
                 .map(Shard::applied_index)
                 .collect(),
-            disk_share_bytes: broker.resources.disk.queue_share_bytes(),
+            disk_share_bytes: monitor.resources.disk.queue_share_bytes(),
         }),
     }
 }
@@ -65,7 +65,7 @@ pub(crate) fn outgoing(broker: &Broker) -> Gossip {
 /// Checks that gossip comes from the log that `peer` has in this node's history. If not, the whole
 /// heartbeat must be ignored, even a report that this node's incarnation has ended.
 pub(crate) fn check(
-    broker: &Broker,
+    monitor: &Monitor,
     peer: NodeId,
     gossip: Option<Gossip>,
 ) -> Result<Gossip, Status> {
@@ -74,7 +74,7 @@ pub(crate) fn check(
             "the release is older than 0.2.0: upgrade it",
         ));
     };
-    if ReplicaId(gossip.replica) != broker.cluster.shards.replica_of(peer) {
+    if ReplicaId(gossip.replica) != monitor.cluster.shards.replica_of(peer) {
         return Err(Status::unavailable(
             "the node's log is not the one registered in the cluster",
         ));
@@ -92,7 +92,7 @@ pub(crate) fn check(
             index,
         };
         u16::try_from(shard).is_ok_and(|shard| {
-            broker
+            monitor
                 .cluster
                 .shards
                 .history()
@@ -106,26 +106,26 @@ pub(crate) fn check(
 }
 
 /// Records gossip that has passed [`check`].
-pub(crate) fn receive(broker: &Broker, peer: NodeId, gossip: Gossip) {
+pub(crate) fn receive(monitor: &Monitor, peer: NodeId, gossip: Gossip) {
     let directory = (gossip.directory != 0).then_some(DirectoryId(gossip.directory));
-    broker
+    monitor
         .cluster
         .reports
         .record_format(peer, gossip.batch_format, directory);
     let round_trip = Duration::from_micros(gossip.majority_round_trip_us);
-    broker
+    monitor
         .cluster
         .reports
         .record_responsiveness(peer, gossip.is_impaired, round_trip);
-    broker.cluster.reports.record_serving(peer, gossip.serving);
+    monitor.cluster.reports.record_serving(peer, gossip.serving);
     let reports = gossip
         .reports
         .iter()
         .filter_map(report_from_proto)
         .collect();
-    let members = broker.cluster.members();
+    let members = monitor.cluster.members();
     let is_member = |node| members.members.contains_key(&node);
-    broker
+    monitor
         .cluster
         .liveness
         .reachability
