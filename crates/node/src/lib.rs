@@ -6,6 +6,7 @@
 mod access;
 mod admin;
 mod api;
+mod authentication;
 mod base;
 mod bridge;
 mod broker;

@@ -111,6 +111,7 @@ impl Reloader {
             let access = self.broker.cluster.access();
             let reloaded = self
                 .broker
+                .authentication
                 .reload_access(&files.auth, access.configured_rules());
             audit::files_reloaded(Trigger::File, "auth", &reloaded);
             if let Err(error) = reloaded {
@@ -161,7 +162,7 @@ impl Reloader {
         let mut reloaded = TlsReloaded::default();
         let mut failures = Vec::new();
         let on_trust = |reload| apply_trust(&self.broker, reload);
-        for outcome in self.broker.tls.reload(&on_trust) {
+        for outcome in self.broker.authentication.tls.reload(&on_trust) {
             match outcome.result {
                 Ok(true) => reloaded.changed.push(outcome.listener),
                 Ok(false) => reloaded.unchanged.push(outcome.listener),
@@ -183,7 +184,9 @@ impl Reloader {
         let security = self.broker.cluster.shards.dialer().security();
         let secret = ClusterSecret::new(&self.broker.config, security);
         let new_secret = secret.as_ref().map(ClusterSecret::read).transpose()?;
-        self.broker.reload_access(&config.auth, &config.acl)?;
+        self.broker
+            .authentication
+            .reload_access(&config.auth, &config.acl)?;
         (files.auth, files.auth_files) = (config.auth.clone(), auth_files);
         if let Some((secret, new)) = secret.zip(new_secret) {
             secret.rotate(&new);
@@ -198,7 +201,7 @@ impl Reloader {
 
 /// Reloads certificates and CRLs whenever they change. Returns only if none are configured.
 pub(crate) async fn watch_tls(broker: Arc<Broker>) {
-    if broker.tls.is_empty() {
+    if broker.authentication.tls.is_empty() {
         return;
     }
     let mut tick = ticks::every(TLS_POLL_INTERVAL);
@@ -207,7 +210,10 @@ pub(crate) async fn watch_tls(broker: Arc<Broker>) {
         let broker = Arc::clone(&broker);
         // The store logs the results.
         let poll = move || {
-            let results = broker.tls.reload(&|reload| apply_trust(&broker, reload));
+            let results = broker
+                .authentication
+                .tls
+                .reload(&|reload| apply_trust(&broker, reload));
             for changed in results.iter().filter(|one| matches!(one.result, Ok(true))) {
                 let what = format!("tls.{}", changed.listener);
                 audit::files_reloaded(Trigger::File, &what, &changed.result);
@@ -222,7 +228,7 @@ pub(crate) async fn watch_tls(broker: Arc<Broker>) {
 /// Disconnects the clients that new CAs or CRLs exclude, or counts the failure to load them.
 fn apply_trust(broker: &Broker, reload: TrustReload) {
     match reload {
-        TrustReload::Applied => broker.recheck_access(),
+        TrustReload::Applied => broker.authentication.recheck_access(),
         TrustReload::Failed => count::access_reload_failed(),
     }
 }

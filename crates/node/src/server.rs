@@ -23,9 +23,10 @@ use self::members::{initial_members, members_of, warn_if_advertise_differs};
 use self::ports::{bind_cluster, bind_listeners};
 use self::store::open_store;
 use crate::access::AccessPolicy;
-use crate::access::login_cache::Logins;
 use crate::admin::query::QueryService;
 use crate::admin::{gauges, sys_topics};
+use crate::authentication::Authentication;
+use crate::authentication::login_sharing::SharedLogins;
 use crate::base::data_dir::DataDir;
 use crate::base::{clock, ticks};
 use crate::broker::Broker;
@@ -34,11 +35,9 @@ use crate::cluster::dispatch::Dispatch;
 use crate::cluster::epochs::record_epochs;
 use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
-use crate::cluster::login_sharing::SharedLogins;
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::provider_keys::{self, ProviderKeys};
 use crate::cluster::sinks::Sinks;
-use crate::cluster::{Cluster, first_user, leader_duties, message_expiry, outbox, steps, wills};
+use crate::cluster::{Cluster, leader_duties, message_expiry, outbox, steps, wills};
 use crate::config::{Config, logging};
 use crate::error::StartError;
 use crate::listener::{Listener, listen};
@@ -240,7 +239,7 @@ impl Server {
             &broker.membership,
         ));
         monitor.spawn(&mut self.tasks);
-        let logins = SharedLogins::new(broker);
+        let logins = SharedLogins::new(&broker.authentication);
         if let Some(socket) = socket {
             let (dialer, history) = (
                 broker.cluster.shards.dialer(),
@@ -287,14 +286,10 @@ impl Server {
         self.tasks.spawn(sys_topics::run(Arc::clone(broker)));
         self.tasks.spawn(history::run());
         self.tasks.spawn(logins.run());
-        self.tasks.spawn(provider_keys::run(Arc::clone(broker)));
-        self.tasks
-            .spawn(first_user::create_first_user(Arc::clone(broker)));
-        self.tasks
-            .spawn(first_user::warn_without_rules(Arc::clone(broker)));
         self.tasks.spawn(reload::watch_tls(Arc::clone(broker)));
         broker.resources.spawn(&mut self.tasks);
         broker.membership.spawn(&mut self.tasks);
+        broker.authentication.spawn(&mut self.tasks);
         self.spawn_bridges_and_sinks();
     }
 
@@ -391,17 +386,16 @@ fn broker(
     let config = Arc::clone(&cluster.config);
     let resources = Arc::new(Resources::new(&cluster));
     let membership = Arc::new(Membership::new(&cluster, &resources, drain));
+    let authentication = Arc::new(Authentication::new(&cluster, tls));
     Arc::new(Broker {
+        authentication,
         membership,
         resources,
         config,
         cluster,
-        provider_keys: ProviderKeys::default(),
         bridges: Bridges::default(),
         sinks: Sinks::default(),
         ages: MessageAges::default(),
         groups: Groups::default(),
-        logins: Logins::new(),
-        tls,
     })
 }

@@ -273,6 +273,7 @@ async fn hash_to_store(broker: &Broker, new: NewPassword) -> Result<Option<NewHa
             Err(Problem::bad_request("password must not be empty"))
         }
         (Some(password), None) => broker
+            .authentication
             .hash_password(password)
             .await
             .ok_or_else(|| Problem::unavailable("failed to hash the password: retry the request")),

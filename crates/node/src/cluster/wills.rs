@@ -170,7 +170,7 @@ fn remove_queues(routes: &mut Routes, qos: Qos) -> bool {
 /// Splits wills into those that are still authorized, and those that are not.
 fn authorize(broker: &Broker, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, WillDenied)>) {
     let policy = broker.cluster.access();
-    let check = broker.will_check(&policy);
+    let check = broker.authentication.will_check(&policy);
     let (mut allowed, mut denied) = (Vec::new(), Vec::new());
     for will in due {
         match will

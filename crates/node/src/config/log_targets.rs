@@ -117,7 +117,10 @@ const KEPT: &[(&str, &str)] = &[
         "raft_store::transport::security::refusals",
         "raft_store::security::refusals",
     ),
-    ("node::cluster::first_user", "node::cluster::settings"),
+    (
+        "node::authentication::first_user",
+        "node::cluster::settings",
+    ),
     ("node::resources::progress", "node::cluster::progress"),
     (
         "node::resources::responsiveness",
@@ -125,6 +128,14 @@ const KEPT: &[(&str, &str)] = &[
     ),
     ("node::membership::histories", "node::cluster::histories"),
     ("node::membership::members", "node::cluster::members"),
+    (
+        "node::authentication::login_sharing",
+        "node::cluster::login_sharing",
+    ),
+    (
+        "node::authentication::provider_keys",
+        "node::cluster::provider_keys",
+    ),
 ];
 
 /// Returns the log target of a module.

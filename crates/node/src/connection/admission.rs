@@ -41,7 +41,7 @@ impl Admitted {
         let client_id = connect.client_id.as_str();
         match self
             .principal
-            .recheck(&policy, &broker.tls, client_id, origin)
+            .recheck(&policy, &broker.authentication.tls, client_id, origin)
         {
             Ok(()) if method == self.method => {}
             Err(CloseCause::Banned) => return Err(Refused::of(RejectCause::Banned)),

@@ -161,7 +161,7 @@ impl Login<'_> {
         let known = claimed.and_then(|name| users?.name(name));
         let claimed = known.or(claimed);
         check_throttle(broker, origin, claimed)?;
-        let throttle = &broker.logins.throttle;
+        let throttle = &broker.authentication.logins.throttle;
         let device = Device {
             source: origin.address.ip(),
             user: claimed,
@@ -218,7 +218,7 @@ impl Login<'_> {
         } = self;
         let (client_id, user) = (connect.client_id.as_str(), claimed(connect));
         check_throttle(broker, origin, user)?;
-        let result = service.authenticate(&broker.logins, connect, origin.address);
+        let result = service.authenticate(&broker.authentication.logins, connect, origin.address);
         let admission = result.await.map_err(|rejected| {
             if rejected.is_new_guess {
                 record_attempt(broker, origin, user, false);
@@ -296,7 +296,12 @@ const THROTTLED: Failure = Failure::refused(RejectCause::LoginFailures);
 /// There were too many failures.
 fn check_throttle(broker: &Broker, origin: &Origin, user: Option<&str>) -> Result<(), Failure> {
     let source = origin.address.ip();
-    if broker.logins.throttle.admits(source, user, Instant::now()) {
+    if broker
+        .authentication
+        .logins
+        .throttle
+        .admits(source, user, Instant::now())
+    {
         return Ok(());
     }
     Err(THROTTLED)
@@ -305,7 +310,7 @@ fn check_throttle(broker: &Broker, origin: &Origin, user: Option<&str>) -> Resul
 /// Records the result of an attempt in the login throttle.
 fn record_attempt(broker: &Broker, origin: &Origin, user: Option<&str>, succeeded: bool) {
     let source = origin.address.ip();
-    let throttle = &broker.logins.throttle;
+    let throttle = &broker.authentication.logins.throttle;
     if !succeeded {
         if throttle.failed(source, user, Instant::now()) {
             tracing::warn!(%source, "too many failed logins; throttling further attempts");

@@ -40,7 +40,7 @@ impl Connection {
         let client = &mut self.client;
         let client_id = client.client_id.as_str();
         let previous = std::mem::replace(&mut client.policy, policy);
-        let (policy, tls) = (&client.policy, &self.broker.tls);
+        let (policy, tls) = (&client.policy, &self.broker.authentication.tls);
         if let Err(cause) = client
             .principal
             .recheck(policy, tls, client_id, &client.origin)
@@ -84,7 +84,7 @@ impl Connection {
         let client = &self.client;
         let is_will_denied = client.will.as_deref().is_some_and(|will| {
             let author = WillAuthor::new(&client.principal, &client.origin, admitted_by, will);
-            let check = self.broker.will_check(&client.policy);
+            let check = self.broker.authentication.will_check(&client.policy);
             check
                 .by_author(&author, client.client_id.as_str(), &will.message)
                 .is_err()

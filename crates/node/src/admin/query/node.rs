@@ -110,7 +110,7 @@ fn address(broker: &Broker) -> Option<String> {
 fn certificates(broker: &Broker) -> Vec<Certificate> {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    let certificates = broker.tls.expiries();
+    let certificates = broker.authentication.tls.expiries();
     certificates
         .map(|(listener, expires)| {
             let since_epoch = Duration::from_secs(u64::try_from(expires).unwrap_or(0));
@@ -126,13 +126,18 @@ fn certificates(broker: &Broker) -> Vec<Certificate> {
 }
 
 fn crls(broker: &Broker, listener: &str, now_s: i64) -> Option<Vec<Crl>> {
-    let crls = broker.tls.crls(listener).into_iter().map(|crl| Crl {
-        next_update: crl.next_update_text(),
-        expires_in_s: crl.next_update.saturating_sub(now_s),
-        lifetime_s: crl.lifetime_s(),
-        issuer: crl.issuer,
-        other: UnknownFields::new(),
-    });
+    let crls = broker
+        .authentication
+        .tls
+        .crls(listener)
+        .into_iter()
+        .map(|crl| Crl {
+            next_update: crl.next_update_text(),
+            expires_in_s: crl.next_update.saturating_sub(now_s),
+            lifetime_s: crl.lifetime_s(),
+            issuer: crl.issuer,
+            other: UnknownFields::new(),
+        });
     let crls: Vec<Crl> = crls.collect();
     (!crls.is_empty()).then_some(crls)
 }

@@ -28,7 +28,7 @@ impl Login<'_> {
             origin,
         } = self;
         let bad = Failure::refused(RejectCause::Password);
-        let (logins, user) = (&broker.logins, claimed(connect));
+        let (logins, user) = (&broker.authentication.logins, claimed(connect));
         let name = user.unwrap_or_default();
         if let Some(service) = policy
             .service
@@ -104,14 +104,17 @@ impl Login<'_> {
         // overload, clients that wait too long are rejected and the others are admitted at the full
         // rate.
         let max_wait = broker.config.mqtt.connect_timeout / 2;
-        let permit = broker.logins.permit(policy.users.hash_memory_kib(user));
+        let permit = broker
+            .authentication
+            .logins
+            .permit(policy.users.hash_memory_kib(user));
         let permit = timeout(max_wait, permit)
             .await
             .map_err(|_elapsed| Failure::refused(RejectCause::LoginQueue))?
             .map_err(|_closed| Failure::refused(RejectCause::Internal))?;
         // Other attempts may have failed or succeeded while this one waited.
         check_throttle(broker, origin, Some(user))?;
-        if key.is_some_and(|key| broker.logins.has(key)) {
+        if key.is_some_and(|key| broker.authentication.logins.has(key)) {
             count::password_check(PasswordCheck::Cache);
             return Ok(true);
         }

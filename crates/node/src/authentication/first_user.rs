@@ -8,15 +8,15 @@ use tokio::time::sleep;
 
 use crate::access::users::{self, ClusterUser};
 use crate::access::{self};
+use crate::authentication::Authentication;
 use crate::base::audit;
-use crate::broker::Broker;
 use crate::cluster::settings::{RETRY_DELAY, Wanted};
 use crate::config::FirstUser;
 
 /// Warns once the node serves, if its clients can do nothing at all.
-pub(crate) async fn warn_without_rules(broker: Arc<Broker>) {
-    broker.cluster.wait_until_serving().await;
-    let acl = &broker.cluster.access().acl;
+pub(crate) async fn warn_without_rules(authentication: Arc<Authentication>) {
+    authentication.cluster.wait_until_serving().await;
+    let acl = &authentication.cluster.access().acl;
     if acl.rules().is_empty() && !acl.allows_everything() {
         tracing::warn!(
             "no ACL rules exist and auth.acl_default is \"deny\": clients cannot publish or \
@@ -26,18 +26,18 @@ pub(crate) async fn warn_without_rules(broker: Arc<Broker>) {
 }
 
 /// Creates `auth.first_user` if the cluster has no users, once in the life of the cluster.
-pub(crate) async fn create_first_user(broker: Arc<Broker>) {
-    let Some(FirstUser { name, password }) = &broker.config.auth.first_user else {
+pub(crate) async fn create_first_user(authentication: Arc<Authentication>) {
+    let Some(FirstUser { name, password }) = &authentication.cluster.config.auth.first_user else {
         return;
     };
-    while broker.cluster.serving().is_none() {
+    while authentication.cluster.serving().is_none() {
         sleep(RETRY_DELAY).await;
     }
     let marker = users::first_user_setting();
-    if broker.cluster.settings().contains_key(&marker) {
+    if authentication.cluster.settings().contains_key(&marker) {
         return;
     }
-    let hash = broker.hash_password(password.clone()).await;
+    let hash = authentication.hash_password(password.clone()).await;
     let (Some(hash), Some(setting)) = (hash, ClusterUser::setting(name)) else {
         tracing::error!(
             user = name,
@@ -57,11 +57,11 @@ pub(crate) async fn create_first_user(broker: Arc<Broker>) {
         }
         Ok(wanted)
     };
-    while let Err(refused) = broker.cluster.change_settings(create).await {
+    while let Err(refused) = authentication.cluster.change_settings(create).await {
         tracing::warn!(%refused, "failed to create auth.first_user; retrying");
         sleep(RETRY_DELAY).await;
     }
-    if ClusterUser::find(&broker.cluster.settings(), name)
+    if ClusterUser::find(&authentication.cluster.settings(), name)
         .is_some_and(|user| user.encode() == value)
     {
         tracing::info!(

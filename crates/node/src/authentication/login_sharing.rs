@@ -32,12 +32,12 @@ use self::seal::{KeyPair, Link};
 use crate::access::key_file::{self, KeyFileError};
 use crate::access::users;
 use crate::access::verifications::Cursor;
+use crate::authentication::Authentication;
 use crate::base::proto::logins::login_sharing_client::LoginSharingClient;
 use crate::base::proto::logins::login_sharing_server::{LoginSharing, LoginSharingServer};
 use crate::base::proto::logins::{
     FetchReply, FetchRequest, Position, ReceiverKeyReply, ReceiverKeyRequest, SealedPage,
 };
-use crate::broker::Broker;
 use crate::cluster::Reminder;
 
 /// How long `Fetch` waits for a verification before it responds without one.
@@ -51,7 +51,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The sender and the receiver of one node. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedLogins {
-    broker: Arc<Broker>,
+    authentication: Arc<Authentication>,
     /// Their connections are not those of the heartbeats or of Raft.
     clients: Arc<PerPeer<LoginSharingClient<PeerChannel>>>,
     /// The public key of the latest `Fetch` from each peer.
@@ -79,12 +79,12 @@ impl From<Unspecified> for SharingError {
 
 impl SharedLogins {
     /// Creates the exchange without connecting.
-    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
-        let clients = PerPeer::new(broker.cluster.shards.dialer(), |_, channel| {
+    pub(crate) fn new(authentication: &Arc<Authentication>) -> Self {
+        let clients = PerPeer::new(authentication.cluster.shards.dialer(), |_, channel| {
             LoginSharingClient::new(channel)
         });
         Self {
-            broker: Arc::clone(broker),
+            authentication: Arc::clone(authentication),
             clients: Arc::new(clients),
             receiver_keys: Arc::default(),
         }
@@ -98,16 +98,16 @@ impl SharedLogins {
     /// Fetches from every peer while there are users, and discards the verifications of removed
     /// users. Never returns.
     pub(crate) async fn run(self) {
-        let broker = &self.broker;
-        let mut members = broker.cluster.dispatch.watch_members();
-        let mut access = broker.cluster.dispatch.access.subscribe();
-        let mut settings = broker.cluster.settings();
+        let authentication = &self.authentication;
+        let mut members = authentication.cluster.dispatch.watch_members();
+        let mut access = authentication.cluster.dispatch.access.subscribe();
+        let mut settings = authentication.cluster.settings();
         let mut fetches = BTreeMap::new();
         loop {
             let policy = Arc::clone(&access.borrow_and_update());
             self.discard_removed(&settings, &policy.users.settings);
             settings = Arc::clone(&policy.users.settings);
-            let mut peers = broker.cluster.peers();
+            let mut peers = authentication.cluster.peers();
             if !(policy.shares_logins && policy.users.are_configured()) {
                 peers.clear();
             }
@@ -129,7 +129,7 @@ impl SharedLogins {
             if let Some(user) = name.as_str().strip_prefix(users::PREFIX)
                 && !after.contains_key(name)
             {
-                self.broker.logins.verifications.remove(user);
+                self.authentication.logins.verifications.remove(user);
             }
         }
     }
@@ -177,11 +177,11 @@ impl SharedLogins {
         if let Some(page) = reply.page.take() {
             let link = Link {
                 sender: peer,
-                receiver: self.broker.cluster.node,
+                receiver: self.authentication.cluster.node,
                 secret: self.secret().await?,
             };
             let encoded = key.open(&link, &page)?;
-            self.broker.logins.verifications.receive(&encoded);
+            self.authentication.logins.verifications.receive(&encoded);
         }
         Ok(reply)
     }
@@ -191,7 +191,7 @@ impl SharedLogins {
         let mut client = self.clients.get(peer);
         let reply = timeout(KEY_TIMEOUT, client.receiver_key(ReceiverKeyRequest {})).await??;
         let link = Link {
-            sender: self.broker.cluster.node,
+            sender: self.authentication.cluster.node,
             receiver: peer,
             secret: self.secret().await?,
         };
@@ -201,8 +201,8 @@ impl SharedLogins {
     /// Returns the cluster secret if peers authenticate with it. It is read for each page, because
     /// it can be rotated.
     async fn secret(&self) -> Result<Vec<u8>, KeyFileError> {
-        let path = &self.broker.config.cluster.secret_file;
-        match (self.broker.cluster.shards.dialer().security(), path) {
+        let path = &self.authentication.cluster.config.cluster.secret_file;
+        match (self.authentication.cluster.shards.dialer().security(), path) {
             (PeerSecurity::Secret(_), Some(path)) => key_file::peer_secret_bytes(path).await,
             (PeerSecurity::Open | PeerSecurity::Tls(_), _) | (_, None) => Ok(Vec::new()),
         }
@@ -212,7 +212,8 @@ impl SharedLogins {
     fn claimed_peer<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let node = caller(request.metadata()).map(|replica| replica.node());
         node.filter(|node| {
-            *node != self.broker.cluster.node && self.broker.cluster.is_member(*node)
+            *node != self.authentication.cluster.node
+                && self.authentication.cluster.is_member(*node)
         })
         .ok_or_else(|| Status::permission_denied("not a member"))
     }
@@ -222,7 +223,7 @@ impl SharedLogins {
 impl LoginSharing for SharedLogins {
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchReply>, Status> {
         let peer = self.claimed_peer(&request)?;
-        let verifications = &self.broker.logins.verifications;
+        let verifications = &self.authentication.logins.verifications;
         let cursor = match request.into_inner().position {
             Some(Position {
                 process,
@@ -235,7 +236,7 @@ impl LoginSharing for SharedLogins {
         timeout(WAIT_TIMEOUT, verifications.added(cursor))
             .await
             .ok();
-        if !self.broker.cluster.access().shares_logins {
+        if !self.authentication.cluster.access().shares_logins {
             return Err(Status::failed_precondition("auth.share_logins is false"));
         }
         let page = verifications.page(cursor);

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::jwt::provider::{self, FetchError, Provider, SETTING_PREFIX};
 use crate::access::jwt::removals::Removals;
-use crate::broker::Broker;
+use crate::authentication::Authentication;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 use crate::metrics::count;
@@ -74,15 +74,15 @@ impl ProviderKeys {
 }
 
 /// Refreshes the keys periodically, on request and after each reload. Runs until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let progress = &broker.provider_keys.0;
+pub(crate) async fn run(authentication: Arc<Authentication>) {
+    let progress = &authentication.provider_keys.0;
     let (mut requests, mut access) = (
         progress.subscribe(),
-        broker.cluster.dispatch.access.subscribe(),
+        authentication.cluster.dispatch.access.subscribe(),
     );
     let (mut url_setting, mut removals) = (Utf8::default(), Removals::default());
     loop {
-        let provider = broker.cluster.access().provider.clone();
+        let provider = authentication.cluster.access().provider.clone();
         let (mut due, mut has_failed) = (None, false);
         if let Some(provider) = &provider {
             progress.send_modify(|it| it.is_running = true);
@@ -90,7 +90,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             if name != url_setting {
                 (url_setting, removals) = (name, Removals::default());
             }
-            let result = refresh(&broker, provider, &url_setting, &mut removals).await;
+            let result = refresh(&authentication, provider, &url_setting, &mut removals).await;
             has_failed = result.is_err();
             count::key_refresh(!has_failed);
             let limit = match result {
@@ -117,13 +117,13 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 /// Updates the setting `name`. Returns the delay of the next refresh, if one is needed to confirm or
 /// complete a change.
 async fn refresh(
-    broker: &Broker,
+    authentication: &Authentication,
     provider: &Arc<Provider>,
     name: &Utf8,
     removals: &mut Removals,
 ) -> Result<Option<Duration>, RefreshError> {
-    broker.cluster.wait_until_serving().await;
-    let before = broker.cluster.settings().get(name).cloned();
+    authentication.cluster.wait_until_serving().await;
+    let before = authentication.cluster.settings().get(name).cloned();
     let client = Arc::clone(provider);
     let published = spawn_blocking(move || client.fetch()).await??;
     let now = Instant::now().into_std();
@@ -142,9 +142,9 @@ async fn refresh(
         }
         Ok(replace(settings, name, &keys))
     };
-    broker.cluster.change_settings(change).await?;
+    authentication.cluster.change_settings(change).await?;
     tracing::info!("the keys from auth.jwt.jwks_url have changed");
-    let settings = broker.cluster.settings();
+    let settings = authentication.cluster.settings();
     if settings.get(name).is_some_and(|it| it.value != keys) {
         // The keys of the other node may include one that this node has to remove.
         return Ok(Some(REQUEST_INTERVAL));
