@@ -47,9 +47,9 @@ use self::retry::{Backoff, Progress};
 use self::subscriber::Subscriber;
 use crate::api::bridges::BridgeState;
 use crate::broker::Broker;
-use crate::cluster::bridges::{self, Activity};
 use crate::cluster::health::Check;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
+use crate::connectors::bridges::{self, Activity};
 
 pub(crate) use self::local_session::expire_removed;
 
@@ -201,7 +201,10 @@ impl BridgeTask {
     }
 
     fn activity(&self) -> Activity<'_> {
-        self.broker.bridges.of(&self.bridge.name, self.direction)
+        self.broker
+            .connectors
+            .bridges
+            .of(&self.bridge.name, self.direction)
     }
 
     /// Connects to both brokers, and forwards messages until an error occurs.

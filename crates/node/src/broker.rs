@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use crate::authentication::Authentication;
 use crate::cluster::Cluster;
-use crate::cluster::bridges::Bridges;
 use crate::cluster::groups::Groups;
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::sinks::Sinks;
 use crate::config::Config;
+use crate::connectors::Connectors;
 use crate::membership::Membership;
 use crate::resources::Resources;
 
@@ -18,17 +17,14 @@ pub(crate) struct Broker {
     /// The configuration that the node has started with.
     pub(crate) config: Arc<Config>,
     /// When the stored messages arrived.
-    pub(crate) ages: MessageAges,
+    pub(crate) ages: Arc<MessageAges>,
     /// What this node has observed of the shared subscriptions.
     pub(crate) groups: Groups,
-    /// The status of the bridges on this node.
-    pub(crate) bridges: Bridges,
-    /// The status of the sinks on this node.
-    pub(crate) sinks: Sinks,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) resources: Arc<Resources>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) authentication: Arc<Authentication>,
+    pub(crate) connectors: Arc<Connectors>,
 }
 
 impl Broker {}

@@ -2,7 +2,6 @@
 //!
 //! The other components build on this one, which starts no task of theirs and knows none of them.
 
-pub(crate) mod bridges;
 pub(crate) mod change_error;
 pub(crate) mod declarations;
 pub(crate) mod disk_speed;
@@ -29,7 +28,6 @@ mod retention;
 pub(crate) mod session_expiry;
 pub(crate) mod session_purge;
 pub(crate) mod settings;
-pub(crate) mod sinks;
 pub(crate) mod stamping;
 pub(crate) mod statistics;
 pub(crate) mod steps;

@@ -14,6 +14,7 @@ mod cli;
 mod cluster;
 mod config;
 mod connection;
+mod connectors;
 mod delivery;
 mod demo;
 mod error;

@@ -30,15 +30,14 @@ use crate::authentication::login_sharing::SharedLogins;
 use crate::base::data_dir::DataDir;
 use crate::base::{clock, ticks};
 use crate::broker::Broker;
-use crate::cluster::bridges::Bridges;
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::epochs::record_epochs;
 use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::sinks::Sinks;
 use crate::cluster::{Cluster, leader_duties, message_expiry, outbox, steps, wills};
 use crate::config::{Config, logging};
+use crate::connectors::Connectors;
 use crate::error::StartError;
 use crate::listener::{Listener, listen};
 use crate::liveness::{Monitor, incarnations};
@@ -387,15 +386,16 @@ fn broker(
     let resources = Arc::new(Resources::new(&cluster));
     let membership = Arc::new(Membership::new(&cluster, &resources, drain));
     let authentication = Arc::new(Authentication::new(&cluster, tls));
+    let ages = Arc::new(MessageAges::default());
+    let connectors = Arc::new(Connectors::new(&cluster, &ages));
     Arc::new(Broker {
+        connectors,
         authentication,
         membership,
         resources,
         config,
         cluster,
-        bridges: Bridges::default(),
-        sinks: Sinks::default(),
-        ages: MessageAges::default(),
+        ages,
         groups: Groups::default(),
     })
 }

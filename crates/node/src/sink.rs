@@ -30,8 +30,8 @@ use crate::api::bridges::BridgeState;
 use crate::base::ticks;
 use crate::bridge::{POLL_INTERVAL, is_owner};
 use crate::broker::Broker;
-use crate::cluster::sinks::queue::{self, Queue, QueueError};
 use crate::config::SinkConfig;
+use crate::connectors::sinks::queue::{self, Queue, QueueError};
 use crate::metrics::count;
 
 /// How often a node checks that the queue of a sink that it does not run is still active.
@@ -58,7 +58,7 @@ pub(crate) async fn run_all(broker: Arc<Broker>) {
 /// the sink in its configuration yet.
 pub(crate) async fn await_queues(broker: Arc<Broker>) {
     let create = async |sink: &SinkConfig| {
-        queue::create(&broker, sink).await;
+        queue::create(&broker.cluster, sink).await;
         let listener = at_most_once::client_id(sink);
         let is_listening = || listener.as_ref().is_none_or(|it| broker.cluster.knows(it));
         timeout(
@@ -76,7 +76,7 @@ pub(crate) async fn await_queues(broker: Arc<Broker>) {
 async fn keep_queue(broker: &Broker, sink: &SinkConfig) {
     loop {
         ticks::pause(REVIEW_INTERVAL).await;
-        if let Some(queue) = Queue::of(broker, &sink.name)
+        if let Some(queue) = Queue::of(&broker.cluster, &sink.name)
             && broker.cluster.serving().is_some()
             && queue.is_missing()
         {
@@ -87,7 +87,7 @@ async fn keep_queue(broker: &Broker, sink: &SinkConfig) {
 }
 
 async fn run(broker: &Arc<Broker>, sink: &SinkConfig) {
-    let Some(queue) = Queue::of(broker, &sink.name) else {
+    let Some(queue) = Queue::of(&broker.cluster, &sink.name) else {
         return;
     };
     count::sinks::register(&sink.name);
@@ -100,6 +100,7 @@ async fn run(broker: &Arc<Broker>, sink: &SinkConfig) {
     }
     loop {
         broker
+            .connectors
             .sinks
             .set_state(&sink.name, BridgeState::Inactive, None);
         until(|| is_owner(broker, &queue.client_id)).await;
@@ -127,6 +128,7 @@ async fn own_while_serving(
 ) {
     loop {
         broker
+            .connectors
             .sinks
             .set_state(&sink.name, BridgeState::Disconnected, None);
         tokio::select! {
@@ -134,6 +136,7 @@ async fn own_while_serving(
             () = until(|| !is_owner(broker, &queue.client_id)) => {}
         }
         broker
+            .connectors
             .sinks
             .set_state(&sink.name, BridgeState::Inactive, None);
         until(|| is_owner(broker, &queue.client_id)).await;
@@ -148,6 +151,7 @@ async fn own(broker: &Broker, sink: &SinkConfig, queue: &Queue<'_>, buffer: &Buf
         match declared.and_then(|declared| Ok((declared, history?.id))) {
             Ok((declared, cluster)) => {
                 broker
+                    .connectors
                     .sinks
                     .clear_error(&sink.name, &QueueError::Occupied.to_string());
                 Writer::new(broker, sink, queue, buffer, declared, cluster)
@@ -156,7 +160,7 @@ async fn own(broker: &Broker, sink: &SinkConfig, queue: &Queue<'_>, buffer: &Buf
             }
             Err(QueueError::Changed) => sleep(POLL_INTERVAL).await,
             Err(error) => {
-                broker.sinks.set_state(
+                broker.connectors.sinks.set_state(
                     &sink.name,
                     BridgeState::Disconnected,
                     Some(error.to_string()),

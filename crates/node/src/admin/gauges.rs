@@ -14,7 +14,7 @@ use raft_store::{Member, MemberTable, SessionTally, Shard, ShardId};
 use crate::base::ticks;
 use crate::broker::Broker;
 use crate::cluster::groups::backlog;
-use crate::cluster::{bridges, sinks};
+use crate::connectors::{bridges, sinks};
 use crate::metrics::group_series::{self, GroupSample};
 use crate::metrics::{
     BRIDGE_BACKLOG_MESSAGES, CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING,
@@ -69,11 +69,11 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             .iter()
             .for_each(|shard| broker.ages.sample(shard));
         set_group_gauges(&broker);
-        sinks::report(&broker)
+        sinks::report(&broker.connectors)
             .iter()
             .for_each(count::sinks::backlog);
-        count::sinks::removed(sinks::count_retired(&broker));
-        for bridge in bridges::report(&broker) {
+        count::sinks::removed(sinks::count_retired(&broker.connectors));
+        for bridge in bridges::report(&broker.connectors) {
             if let Some(backlog) = bridge.backlog {
                 gauge!(BRIDGE_BACKLOG_MESSAGES, "bridge" => bridge.name).set(real_u64(backlog));
             }

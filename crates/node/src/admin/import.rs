@@ -23,10 +23,10 @@ use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::base::printable::shortened;
 use crate::broker::Broker;
-use crate::cluster::bridges;
 use crate::cluster::proposal::propose;
 use crate::cluster::settings::Wanted;
 use crate::config::{Direction, QueueStorage};
+use crate::connectors::bridges;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::resources::overload::{self, SessionKind};
 

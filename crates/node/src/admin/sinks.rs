@@ -18,9 +18,9 @@ use crate::api::bridges::BridgeState;
 use crate::api::sinks::{Sink, Sinks, Skipped};
 use crate::broker::Broker;
 use crate::cluster::proposal::propose;
-use crate::cluster::sinks::queue::Queue;
-use crate::cluster::sinks::{dead_letter, report_unconfigured};
 use crate::config::{SinkConfig, SinkTarget};
+use crate::connectors::sinks::queue::Queue;
+use crate::connectors::sinks::{dead_letter, report_unconfigured};
 use crate::delivery::stamp::Stamp;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
@@ -50,7 +50,7 @@ pub(super) async fn skip(
     let cluster = state.cluster()?;
     let broker = &cluster.broker;
     let sink = broker.config.sinks.iter().find(|sink| sink.name == name);
-    let (Some(sink), Some(queue)) = (sink, Queue::of(broker, &name)) else {
+    let (Some(sink), Some(queue)) = (sink, Queue::of(&broker.cluster, &name)) else {
         return Err(Problem::not_found("this node has no sink with that name"));
     };
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
@@ -204,7 +204,7 @@ fn merge(broker: &Broker, nodes: &Nodes) -> Vec<Sink> {
             .and_modify(add)
             .or_insert_with(|| sink.clone());
     }
-    for mut sink in report_unconfigured(broker) {
+    for mut sink in report_unconfigured(&broker.connectors) {
         sink.is_removed = true;
         merged.entry(sink.name.clone()).or_insert(sink);
     }

@@ -26,7 +26,7 @@ use super::error::{BridgeError, Side};
 use super::marks::{History, Marks};
 use super::poison::Suspicion;
 use super::queue::{Queue, Refused};
-use crate::cluster::bridges::DropCause;
+use crate::connectors::bridges::DropCause;
 
 /// Maps topics at the source to topics at the target.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,9 +23,10 @@ use crate::admin::query::Cluster;
 use crate::api::bridges::Bridge;
 use crate::base::ticks;
 use crate::broker::Broker;
-use crate::cluster::{bridges, session_purge};
+use crate::cluster::session_purge;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
+use crate::connectors::bridges;
 use crate::transport::dial::Stream;
 use crate::transport::{Origin, Transport};
 
@@ -189,7 +190,7 @@ impl BridgeTask {
 
     /// Returns the number of messages that the session has not completed.
     pub(super) fn backlog(&self) -> u64 {
-        bridges::backlog(&self.broker, &self.client_id).unwrap_or(0)
+        bridges::backlog(&self.broker.connectors, &self.client_id).unwrap_or(0)
     }
 
     /// Returns whether the remote broker has yet to get a clean start for this session.

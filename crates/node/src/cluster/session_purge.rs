@@ -40,7 +40,7 @@ pub(crate) async fn purge(
     let shard = broker.cluster.shard_of(&view.client_id);
     let Some(group) = group_of_queue(&view.client_id) else {
         purge_in(broker, local, shard, view).await?;
-        crate::cluster::sinks::queue::replace(broker, &view.client_id).await;
+        crate::connectors::sinks::queue::replace(&broker.cluster, &view.client_id).await;
         return Ok(());
     };
     propose(local, shard, &GroupCommand::Declare(group, None).into()).await?;

@@ -28,7 +28,7 @@ const KEPT: &[(&str, &str)] = &[
     ("node::admin::tls", "node::admin::encryption"),
     ("node::bridge::subscriber", "node::bridge::passage"),
     ("node::cli::execute", "holdfast"),
-    ("node::cluster::bridges", "node::bridge::passage"),
+    ("node::connectors::bridges", "node::bridge::passage"),
     ("node::resources::disk", "node::disk"),
     ("node::cluster::dispatch", "node::dispatch"),
     ("node::membership::drain", "node::drain"),

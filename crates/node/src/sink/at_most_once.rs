@@ -110,9 +110,11 @@ impl<'a> Buffer<'a> {
     }
 
     pub(super) fn count_lost(&self, messages: usize) {
-        self.broker
-            .sinks
-            .add_dropped(&self.sink.name, LossCause::SinkUnavailable, messages);
+        self.broker.connectors.sinks.add_dropped(
+            &self.sink.name,
+            LossCause::SinkUnavailable,
+            messages,
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use tokio_postgres::error::{DbError, SqlState};
 use super::batch_limit::SizeHint;
 use crate::api::bridges::BridgeState;
 use crate::base::postgres_url::PostgresUrlError;
-use crate::cluster::sinks::queue::QueueError;
+use crate::connectors::sinks::queue::QueueError;
 use crate::transport::trust::{self, TrustError};
 
 /// The longest `Retry-After` that is honored.

@@ -7,7 +7,7 @@ use crate::admin::query::Cluster;
 use crate::api::nodes::Node;
 use crate::base::ticks;
 use crate::broker::Broker;
-use crate::cluster::sinks::queue::{Queue, is_active};
+use crate::connectors::sinks::queue::{Queue, is_active};
 
 /// How often a leader checks for the queues of removed sinks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ pub(super) async fn retire_queues(broker: Arc<Broker>) {
     let cluster = Cluster::new(Arc::clone(&broker));
     loop {
         ticks::pause(CHECK_INTERVAL).await;
-        for (name, queue) in Queue::unconfigured(&broker) {
+        for (name, queue) in Queue::unconfigured(&broker.cluster) {
             // The proposal names this declaration, so it fails if a node has declared the queue since.
             let stored = queue.stored().filter(is_active);
             let Some(stored) = stored.filter(|_| queue.shard.is_leader()) else {

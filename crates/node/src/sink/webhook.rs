@@ -17,8 +17,8 @@ use crate::admin::{OwnMessage, publish_own};
 use crate::base::retry_after::parse_retry_after;
 use crate::base::version::VERSION;
 use crate::broker::Broker;
-use crate::cluster::sinks::dead_letter;
 use crate::config::{HttpSink, SinkConfig};
+use crate::connectors::sinks::dead_letter;
 use crate::metrics::causes::LossCause;
 use crate::transport::trust::{self, CaSource, HttpLimits};
 
@@ -151,7 +151,7 @@ impl<'a> Webhook<'a> {
         match publish_own(broker, letter).await {
             OwnMessage::Accepted => Ok(()),
             OwnMessage::NoSubscriber => {
-                let sinks = &broker.sinks;
+                let sinks = &broker.connectors.sinks;
                 sinks.add_dropped(&self.sink.name, LossCause::SinkRejected, 1);
                 Ok(())
             }

@@ -20,8 +20,8 @@ use crate::bridge::POLL_INTERVAL;
 use crate::bridge::retry::Backoff;
 use crate::broker::Broker;
 use crate::cluster::proposal::propose;
-use crate::cluster::sinks::queue::{Declared, Queue, QueueError};
 use crate::config::SinkConfig;
+use crate::connectors::sinks::queue::{Declared, Queue, QueueError};
 use crate::metrics::causes::LossCause;
 
 /// A batch ends at this size, which its last message may exceed.
@@ -146,6 +146,7 @@ impl<'a> Writer<'a> {
             let reason = error.to_string();
             tracing::warn!(name, reason, again_in = ?delay, "sink cannot write");
             self.broker
+                .connectors
                 .sinks
                 .set_state(name, error.state(), Some(reason));
             sleep(delay).await;
@@ -166,7 +167,7 @@ impl<'a> Writer<'a> {
             if let Some(&last) = page.expired.last() {
                 destination.advance(self.sink, last).await?;
                 self.advance(last);
-                let (sinks, expired) = (&self.broker.sinks, page.expired.len());
+                let (sinks, expired) = (&self.broker.connectors.sinks, page.expired.len());
                 sinks.add_dropped(&self.sink.name, LossCause::Expired, expired);
             }
             self.write(&destination, &page.items, attempts, &mut 0)
@@ -237,7 +238,10 @@ impl<'a> Writer<'a> {
             last_position = confirmed,
             "the checkpoint of a sink has gone back: the database has lost rows that it had confirmed"
         );
-        self.broker.sinks.add_rollback(name, first..=confirmed);
+        self.broker
+            .connectors
+            .sinks
+            .add_rollback(name, first..=confirmed);
         self.advance(confirmed);
         destination.advance(self.sink, confirmed).await
     }
@@ -245,6 +249,7 @@ impl<'a> Writer<'a> {
     fn succeed(&self, attempts: &mut Attempts) {
         (attempts.backoff, attempts.has_failed) = (Backoff::default(), false);
         self.broker
+            .connectors
             .sinks
             .set_state(&self.sink.name, BridgeState::Connected, None);
     }
@@ -348,7 +353,10 @@ impl<'a> Writer<'a> {
             let written = match destination.write(self.sink, part).await {
                 Ok(written) => {
                     attempts.batch_limit.record_success(part.len());
-                    self.broker.sinks.add_written(&self.sink.name, written.new);
+                    self.broker
+                        .connectors
+                        .sinks
+                        .add_written(&self.sink.name, written.new);
                     written
                 }
                 Err(error) if !error.is_rejection() => {
@@ -388,6 +396,7 @@ impl<'a> Writer<'a> {
     fn report_failing(&self, batch: &[Item]) {
         if let [item] = batch {
             self.broker
+                .connectors
                 .sinks
                 .set_failing(&self.sink.name, item.position);
         }
@@ -408,7 +417,7 @@ impl<'a> Writer<'a> {
             // The log limits how often a line repeats.
             let topic = item.message.topic.as_str();
             tracing::warn!(name, topic, reason, "sink has set a message aside");
-            self.broker.sinks.add_rejected(name, reason);
+            self.broker.connectors.sinks.add_rejected(name, reason);
         }
         Ok(written)
     }

@@ -16,8 +16,9 @@ use crate::base::timestamp::rfc_3339;
 use crate::base::{clock, memory, version};
 use crate::broker::Broker;
 use crate::cluster::health::CheckReport;
-use crate::cluster::{bridges, sinks, statistics};
+use crate::cluster::statistics;
 use crate::config::Config;
+use crate::connectors::{bridges, sinks};
 use crate::membership::drain::Stage;
 use crate::metrics;
 use crate::metrics::count::losses;
@@ -70,8 +71,8 @@ pub(super) fn report(broker: &Broker) -> Node {
             .map(|write| u64::try_from(write.as_millis()).unwrap_or(u64::MAX)),
         group_members: broker.groups.local_members(),
         stalled_subscribers: broker.resources.stalls.subscribers(),
-        bridges: bridges::report(broker),
-        sinks: sinks::report(broker),
+        bridges: bridges::report(&broker.connectors),
+        sinks: sinks::report(&broker.connectors),
         other: UnknownFields::new(),
     }
 }

@@ -20,8 +20,8 @@ use crate::base::printable::shortened;
 use crate::cli::CliError;
 use crate::cli::api::{Api, escaped};
 use crate::cli::output::{OutputFormat, counted, print_json, print_line, printable};
-use crate::cluster::bridges;
 use crate::config::{Direction, parse_size};
+use crate::connectors::bridges;
 
 /// The size of the messages in one request. A request is one log entry, which delays other clients.
 const PART_BYTES_MAX: usize = 4 << 20;

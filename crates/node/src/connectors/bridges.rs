@@ -10,8 +10,8 @@ use crate::access::reserved;
 use crate::api::UnknownFields;
 use crate::api::bridges::{Bridge, BridgeState};
 use crate::base::reason_code;
-use crate::broker::Broker;
 use crate::config::{BridgeConfig, Direction};
+use crate::connectors::Connectors;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::{self, losses};
 
@@ -131,11 +131,11 @@ pub(crate) fn client_id(name: &str, direction: Direction) -> Option<ClientId> {
 }
 
 /// Returns the number of messages that a session has queued or in flight.
-pub(crate) fn backlog(broker: &Broker, client_id: &ClientId) -> Option<u64> {
-    let shard = broker
+pub(crate) fn backlog(connectors: &Connectors, client_id: &ClientId) -> Option<u64> {
+    let shard = connectors
         .cluster
         .shards
-        .shard(broker.cluster.shard_of(client_id))?;
+        .shard(connectors.cluster.shard_of(client_id))?;
     let stored = shard
         .with_machine(|machine| machine.session_view(client_id))?
         .stored?;
@@ -147,10 +147,11 @@ pub(crate) fn backlog(broker: &Broker, client_id: &ClientId) -> Option<u64> {
 }
 
 /// Describes each direction of the bridges in this node's configuration.
-pub(crate) fn report(broker: &Broker) -> Vec<Bridge> {
+pub(crate) fn report(connectors: &Connectors) -> Vec<Bridge> {
     let directions =
-        |bridge| [Direction::Out, Direction::In].map(|way| describe(broker, bridge, way));
-    broker
+        |bridge| [Direction::Out, Direction::In].map(|way| describe(connectors, bridge, way));
+    connectors
+        .cluster
         .config
         .bridges
         .iter()
@@ -159,21 +160,26 @@ pub(crate) fn report(broker: &Broker) -> Vec<Bridge> {
         .collect()
 }
 
-fn describe(broker: &Broker, bridge: &BridgeConfig, direction: Direction) -> Option<Bridge> {
+fn describe(
+    connectors: &Connectors,
+    bridge: &BridgeConfig,
+    direction: Direction,
+) -> Option<Bridge> {
     bridge.topics_going(direction).next()?;
     let client_id = client_id(&bridge.name, direction)?;
-    let status = broker
+    let status = connectors
         .bridges
         .of(&bridge.name, direction)
         .with_status(|it| it.clone());
     Some(Bridge {
         name: bridge.name.clone(),
         direction: direction.name().to_owned(),
-        node: (status.state != BridgeState::Inactive).then_some(broker.cluster.node.0),
+        node: (status.state != BridgeState::Inactive).then_some(connectors.cluster.node.0),
         state: status.state,
         state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
         url: status.url.unwrap_or_else(|| bridge.url.to_string()),
-        backlog: (direction == Direction::Out).then(|| backlog(broker, &client_id).unwrap_or(0)),
+        backlog: (direction == Direction::Out)
+            .then(|| backlog(connectors, &client_id).unwrap_or(0)),
         forwarded: status.forwarded,
         dropped: status
             .dropped

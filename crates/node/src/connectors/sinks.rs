@@ -15,8 +15,8 @@ use crate::api::UnknownFields;
 use crate::api::bridges::BridgeState;
 use crate::api::sinks::{LostRows, Sink};
 use crate::base::timestamp;
-use crate::broker::Broker;
 use crate::config::SinkConfig;
+use crate::connectors::Connectors;
 use crate::delivery::stamp::Stamp;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::{self, losses};
@@ -140,34 +140,34 @@ impl Sinks {
 }
 
 /// Describes the sinks in this node's configuration.
-pub(crate) fn report(broker: &Broker) -> Vec<Sink> {
-    let sinks = broker.config.sinks.iter();
+pub(crate) fn report(connectors: &Connectors) -> Vec<Sink> {
+    let sinks = connectors.cluster.config.sinks.iter();
     let configured = |sink: &SinkConfig| {
-        let queue = Queue::of(broker, &sink.name)?;
-        let status = broker.sinks.with_status(&sink.name, |it| it.clone());
+        let queue = Queue::of(&connectors.cluster, &sink.name)?;
+        let status = connectors.sinks.with_status(&sink.name, |it| it.clone());
         Some(Sink {
             url: sink.url.to_string(),
-            ..describe(broker, &sink.name, &queue, status)
+            ..describe(connectors, &sink.name, &queue, status)
         })
     };
     sinks.filter_map(configured).collect()
 }
 
 /// Describes the queues of the sinks that are not in this node's configuration.
-pub(crate) fn report_unconfigured(broker: &Broker) -> Vec<Sink> {
-    let queues = Queue::unconfigured(broker).into_iter();
-    let sinks = queues.map(|(name, queue)| describe(broker, &name, &queue, Status::default()));
+pub(crate) fn report_unconfigured(connectors: &Connectors) -> Vec<Sink> {
+    let queues = Queue::unconfigured(&connectors.cluster).into_iter();
+    let sinks = queues.map(|(name, queue)| describe(connectors, &name, &queue, Status::default()));
     sinks.collect()
 }
 
 /// Returns the number of queues that take no messages, because no node has their sinks.
-pub(crate) fn count_retired(broker: &Broker) -> usize {
-    let queues = Queue::unconfigured(broker).into_iter();
+pub(crate) fn count_retired(connectors: &Connectors) -> usize {
+    let queues = Queue::unconfigured(&connectors.cluster).into_iter();
     let stored = queues.filter_map(|(_, queue)| queue.stored());
     stored.filter(|it| !queue::is_active(it)).count()
 }
 
-fn describe(broker: &Broker, name: &str, queue: &Queue<'_>, status: Status) -> Sink {
+fn describe(connectors: &Connectors, name: &str, queue: &Queue<'_>, status: Status) -> Sink {
     let now = Instant::now();
     let stored = queue.stored();
     let backlog = stored.as_ref().and_then(|it| it.view.stored);
@@ -179,14 +179,14 @@ fn describe(broker: &Broker, name: &str, queue: &Queue<'_>, status: Status) -> S
         is_rejecting: status.is_rejecting(now),
         lost_rows: status.lost_rows(now),
         is_removed: false,
-        node: is_owner.then_some(broker.cluster.node.0),
+        node: is_owner.then_some(connectors.cluster.node.0),
         state: status.state,
         state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
         url: String::new(),
         backlog: backlog.map_or(0, |it| it.queued.try_into().unwrap_or(u64::MAX)),
         backlog_bytes: backlog.map_or(0, |it| it.queued_bytes),
         queue_percent: stored.as_ref().and_then(percent_used).unwrap_or(0),
-        oldest_age_s: oldest_age_s(broker, queue),
+        oldest_age_s: oldest_age_s(connectors, queue),
         written: status.written,
         rejected: status.rejected,
         dropped: status.dropped.saturating_add(overflow.unwrap_or(0)),
@@ -207,7 +207,7 @@ fn percent_used(queue: &SinkQueue) -> Option<u64> {
     messages.max(percent(stored.queued_bytes, limits.queue_bytes_max))
 }
 
-fn oldest_age_s(broker: &Broker, queue: &Queue<'_>) -> Option<u64> {
+fn oldest_age_s(connectors: &Connectors, queue: &Queue<'_>) -> Option<u64> {
     let (_, oldest) = queue
         .shard
         .with_machine(|it| it.deliveries_from(&queue.client_id, 0, 1)?.pop())?;
@@ -217,7 +217,7 @@ fn oldest_age_s(broker: &Broker, queue: &Queue<'_>) -> Option<u64> {
         .and_then(|it| Stamp::take(&mut it.message.properties.clone()));
     let now_ms = timestamp::millis(SystemTime::now());
     Some(stamp.map_or_else(
-        || broker.ages.age_s(queue.shard.id(), oldest.body),
+        || connectors.ages.age_s(queue.shard.id(), oldest.body),
         |it| now_ms.saturating_sub(it.unix_ms) / 1_000,
     ))
 }

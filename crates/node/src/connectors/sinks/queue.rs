@@ -13,7 +13,7 @@ use raft_store::{
     Command, Epoch, Machine, Response, SINK_PREFIX, SINK_TOKEN_PREFIX, Shard, SinkQueue,
 };
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::{NoResponse, propose};
 use crate::config::SinkConfig;
 
@@ -54,20 +54,17 @@ impl Declared {
 
 /// The session of a sink, which may not exist.
 pub(crate) struct Queue<'a> {
-    broker: &'a Broker,
+    cluster: &'a Cluster,
     pub(crate) shard: &'a Shard,
     pub(crate) client_id: ClientId,
 }
 
 impl<'a> Queue<'a> {
-    pub(crate) fn of(broker: &'a Broker, name: &str) -> Option<Self> {
+    pub(crate) fn of(cluster: &'a Cluster, name: &str) -> Option<Self> {
         let client_id = ClientId::new(&format!("{SINK_PREFIX}{name}")).ok()?;
-        let shard = broker
-            .cluster
-            .shards
-            .shard(broker.cluster.shard_of(&client_id))?;
+        let shard = cluster.shards.shard(cluster.shard_of(&client_id))?;
         Some(Self {
-            broker,
+            cluster,
             shard,
             client_id,
         })
@@ -79,9 +76,9 @@ impl<'a> Queue<'a> {
 
     /// Returns the name and the queue of each sink that has a queue, and is not in this node's
     /// configuration.
-    pub(crate) fn unconfigured(broker: &'a Broker) -> Vec<(String, Self)> {
+    pub(crate) fn unconfigured(cluster: &'a Cluster) -> Vec<(String, Self)> {
         let mut found = Vec::new();
-        for shard in broker.cluster.shards.iter() {
+        for shard in cluster.shards.iter() {
             let mut after = ClientId::new(SINK_PREFIX).ok();
             for _ in 0..SESSIONS_MAX {
                 let next = shard.with_machine(|it| it.sessions_after(after.as_ref(), 1).pop());
@@ -89,8 +86,8 @@ impl<'a> Queue<'a> {
                 let Some(name) = view.client_id.as_str().strip_prefix(SINK_PREFIX) else {
                     break;
                 };
-                if broker.config.sinks.iter().all(|sink| sink.name != name)
-                    && let Some(queue) = Self::of(broker, name)
+                if cluster.config.sinks.iter().all(|sink| sink.name != name)
+                    && let Some(queue) = Self::of(cluster, name)
                     && queue.stored().is_some()
                 {
                     found.push((name.to_owned(), queue));
@@ -170,7 +167,8 @@ impl<'a> Queue<'a> {
     pub(crate) async fn retire(&self, stored: &SinkQueue) -> Result<(), QueueError> {
         let mut declaration = self.repetition(stored);
         declaration.filters.retain(is_mark);
-        declaration.session_expiry_interval_s = self.broker.config.mqtt.session_expiry_max_s.max(1);
+        declaration.session_expiry_interval_s =
+            self.cluster.config.mqtt.session_expiry_max_s.max(1);
         self.propose(declaration).await
     }
 
@@ -214,7 +212,7 @@ impl<'a> Queue<'a> {
     }
 
     async fn propose(&self, declaration: DeclareSink) -> Result<(), QueueError> {
-        let local = self.broker.cluster.serving().ok_or(QueueError::NoQuorum)?;
+        let local = self.cluster.serving().ok_or(QueueError::NoQuorum)?;
         let command = Command::DeclareSink(Box::new(declaration));
         if propose(&local, self.shard.id(), &command).await? != Response::Done {
             return Err(QueueError::Changed);
@@ -255,15 +253,15 @@ fn is_current(queue: &SinkQueue, wanted: &DeclareSink) -> bool {
 
 /// Creates the queue again if a session that has just been ended was that of a configured sink, and waits
 /// until every node routes messages to it.
-pub(crate) async fn replace(broker: &Broker, client_id: &ClientId) {
+pub(crate) async fn replace(cluster: &Cluster, client_id: &ClientId) {
     let name = client_id.as_str().strip_prefix(SINK_PREFIX);
-    if let Some(sink) = broker
+    if let Some(sink) = cluster
         .config
         .sinks
         .iter()
         .find(|it| Some(it.name.as_str()) == name)
     {
-        tokio::time::timeout(CREATE_TIMEOUT, create(broker, sink))
+        tokio::time::timeout(CREATE_TIMEOUT, create(cluster, sink))
             .await
             .ok();
     }
@@ -271,15 +269,14 @@ pub(crate) async fn replace(broker: &Broker, client_id: &ClientId) {
 
 /// Waits until the queue of a sink exists and every node routes messages to it, unless a client
 /// has a session with its client ID.
-pub(crate) async fn create(broker: &Broker, sink: &SinkConfig) {
-    let Some(queue) = Queue::of(broker, &sink.name) else {
+pub(crate) async fn create(cluster: &Cluster, sink: &SinkConfig) {
+    let Some(queue) = Queue::of(cluster, &sink.name) else {
         return;
     };
     while queue.is_missing() {
         match queue.declare(sink).await {
             Err(QueueError::Occupied)
-                if broker.cluster.serving().is_some()
-                    && broker.cluster.is_hosted(&queue.client_id) =>
+                if cluster.serving().is_some() && cluster.is_hosted(&queue.client_id) =>
             {
                 return;
             }
@@ -288,10 +285,10 @@ pub(crate) async fn create(broker: &Broker, sink: &SinkConfig) {
         }
     }
     // The response to an entry arrives before the entry counts as seen. After the next entry, it does.
-    if let Some(local) = broker.cluster.serving() {
+    if let Some(local) = cluster.serving() {
         propose(&local, queue.shard.id(), &Command::Barrier)
             .await
             .ok();
     }
-    broker.cluster.wait_until_in_force(queue.shard.id()).await;
+    cluster.wait_until_in_force(queue.shard.id()).await;
 }
