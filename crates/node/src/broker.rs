@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use crate::authentication::Authentication;
 use crate::cluster::Cluster;
-use crate::cluster::groups::Groups;
-use crate::cluster::message_ages::MessageAges;
 use crate::config::Config;
 use crate::connectors::Connectors;
+use crate::jobs::Jobs;
 use crate::membership::Membership;
 use crate::resources::Resources;
 
@@ -16,15 +15,12 @@ use crate::resources::Resources;
 pub(crate) struct Broker {
     /// The configuration that the node has started with.
     pub(crate) config: Arc<Config>,
-    /// When the stored messages arrived.
-    pub(crate) ages: Arc<MessageAges>,
-    /// What this node has observed of the shared subscriptions.
-    pub(crate) groups: Groups,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) resources: Arc<Resources>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) authentication: Arc<Authentication>,
     pub(crate) connectors: Arc<Connectors>,
+    pub(crate) jobs: Arc<Jobs>,
 }
 
 impl Broker {}

@@ -3,36 +3,25 @@
 //! The other components build on this one, which starts no task of theirs and knows none of them.
 
 pub(crate) mod change_error;
-pub(crate) mod declarations;
 pub(crate) mod disk_speed;
 pub(crate) mod dispatch;
 pub(crate) mod epochs;
 pub(crate) mod expired_fences;
-pub(crate) mod fences;
 pub(crate) mod former_wills;
 pub(crate) mod forwarding;
-pub(crate) mod groups;
 pub(crate) mod health;
-pub(crate) mod leader_duties;
 pub(crate) mod liveness_setup;
 pub(crate) mod message_ages;
-pub(crate) mod message_expiry;
 pub(crate) mod migration;
-pub(crate) mod outbox;
 pub(crate) mod peer_reports;
 pub(crate) mod peer_requests;
 pub(crate) mod presence;
 pub(crate) mod proposal;
-pub(crate) mod queue_limits;
 mod retention;
-pub(crate) mod session_expiry;
-pub(crate) mod session_purge;
 pub(crate) mod settings;
 pub(crate) mod stamping;
 pub(crate) mod statistics;
-pub(crate) mod steps;
 pub(crate) mod visibility;
-pub(crate) mod wills;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -18,6 +18,7 @@ mod connectors;
 mod delivery;
 mod demo;
 mod error;
+mod jobs;
 mod listener;
 mod liveness;
 mod membership;

@@ -11,8 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft_store::{
-    IdentifyService, NodeId, OnApplied, PeerSecurity, ProposalService, RaftService, ShardId,
-    Shards, Store,
+    IdentifyService, NodeId, OnApplied, PeerSecurity, ProposalService, RaftService, Shards, Store,
 };
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -30,15 +29,15 @@ use crate::authentication::login_sharing::SharedLogins;
 use crate::base::data_dir::DataDir;
 use crate::base::{clock, ticks};
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::epochs::record_epochs;
-use crate::cluster::groups::{self, Groups};
 use crate::cluster::health::{Check, Health};
 use crate::cluster::message_ages::MessageAges;
-use crate::cluster::{Cluster, leader_duties, message_expiry, outbox, steps, wills};
 use crate::config::{Config, logging};
 use crate::connectors::Connectors;
 use crate::error::StartError;
+use crate::jobs::Jobs;
 use crate::listener::{Listener, listen};
 use crate::liveness::{Monitor, incarnations};
 use crate::membership::drain::Drain;
@@ -219,7 +218,6 @@ impl Server {
             .epochs
             .record(&server.broker.cluster.shards);
         server.spawn_cluster(cluster_socket);
-        server.spawn_outboxes();
         for listener in listeners {
             let broker = Arc::clone(&server.broker);
             server
@@ -277,7 +275,6 @@ impl Server {
                     &broker.membership,
                 )));
         }
-        self.tasks.spawn(leader_duties::run(Arc::clone(broker)));
         self.tasks.spawn(record_epochs(Arc::clone(&broker.cluster)));
         self.tasks
             .spawn(readiness::watch_health(Arc::clone(broker)));
@@ -289,6 +286,7 @@ impl Server {
         broker.resources.spawn(&mut self.tasks);
         broker.membership.spawn(&mut self.tasks);
         broker.authentication.spawn(&mut self.tasks);
+        broker.jobs.spawn(&mut self.tasks);
         self.spawn_bridges_and_sinks();
     }
 
@@ -303,26 +301,6 @@ impl Server {
             let bridge = Arc::new(bridge.clone());
             self.tasks.spawn(bridge::run(Arc::clone(broker), bridge));
         }
-    }
-
-    fn spawn_outboxes(&mut self) {
-        let broker = &self.broker;
-        let shards = || (0..broker.cluster.shards.count()).map(ShardId);
-        for source in shards() {
-            for target in shards().filter(|target| *target != source) {
-                self.tasks
-                    .spawn(outbox::drain(Arc::clone(broker), source, target));
-            }
-        }
-        for shard in shards() {
-            self.tasks
-                .spawn(wills::publish_due(Arc::clone(broker), shard));
-            self.tasks.spawn(steps::run(Arc::clone(broker), shard));
-            self.tasks
-                .spawn(message_expiry::run(Arc::clone(broker), shard));
-        }
-        groups::spawn(broker, &mut self.tasks);
-        self.tasks.spawn(outbox::report_taken(Arc::clone(broker)));
     }
 
     /// Returns the shared state of the node.
@@ -388,14 +366,20 @@ fn broker(
     let authentication = Arc::new(Authentication::new(&cluster, tls));
     let ages = Arc::new(MessageAges::default());
     let connectors = Arc::new(Connectors::new(&cluster, &ages));
+    let jobs = Arc::new(Jobs::new(
+        &cluster,
+        &resources,
+        &membership,
+        &authentication,
+        ages,
+    ));
     Arc::new(Broker {
+        jobs,
         connectors,
         authentication,
         membership,
         resources,
         config,
         cluster,
-        ages,
-        groups: Groups::default(),
     })
 }

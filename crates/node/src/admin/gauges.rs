@@ -13,8 +13,8 @@ use raft_store::{Member, MemberTable, SessionTally, Shard, ShardId};
 
 use crate::base::ticks;
 use crate::broker::Broker;
-use crate::cluster::groups::backlog;
 use crate::connectors::{bridges, sinks};
+use crate::jobs::groups::backlog;
 use crate::metrics::group_series::{self, GroupSample};
 use crate::metrics::{
     BRIDGE_BACKLOG_MESSAGES, CLUSTER_MEMBERS, INFLIGHT_MESSAGES, LARGEST_QUEUE_BYTES, QOS2_PENDING,
@@ -67,7 +67,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             .cluster
             .shards
             .iter()
-            .for_each(|shard| broker.ages.sample(shard));
+            .for_each(|shard| broker.jobs.ages.sample(shard));
         set_group_gauges(&broker);
         sinks::report(&broker.connectors)
             .iter()
@@ -82,7 +82,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 }
 
 fn set_group_gauges(broker: &Broker) {
-    let samples = backlog::stored(broker).map(|group| GroupSample {
+    let samples = backlog::stored(&broker.jobs).map(|group| GroupSample {
         is_declared: group.declared.is_some(),
         messages: group.messages,
         oldest_age_s: group.oldest_age_s.unwrap_or(0),

@@ -18,9 +18,9 @@ use super::{AdminState, cursor, import};
 use crate::api::groups::{Group, GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
 use crate::base::printable::shortened;
 use crate::broker::Broker;
-use crate::cluster::groups::backlog;
 use crate::cluster::proposal::propose;
-use crate::cluster::session_purge;
+use crate::jobs::groups::backlog;
+use crate::jobs::session_purge;
 
 /// The default of `max_deliveries`.
 const DELIVERIES_MAX: u32 = 20;
@@ -58,7 +58,7 @@ pub(super) async fn list(
     let (cluster, limit) = (state.cluster()?, limit(params.limit)?);
     let after: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let nodes = cluster.nodes().await;
-    let groups = backlog::stored(&cluster.broker);
+    let groups = backlog::stored(&cluster.broker.jobs);
     let mut selected = groups.filter(|group| {
         after
             .as_ref()
@@ -188,7 +188,7 @@ pub(super) async fn remove(
             .with_machine(|it| it.jobs_of(&group))
     };
     let before = jobs().unwrap_or(0);
-    let purged = session_purge::purge(broker, &local, &view).await;
+    let purged = session_purge::purge(&broker.jobs, &local, &view).await;
     purged.map_err(|error| Problem::unavailable(error.to_string()))?;
     let dropped = if jobs().is_none() { before } else { 0 };
     ok(GroupChanged {

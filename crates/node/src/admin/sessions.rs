@@ -25,7 +25,7 @@ use crate::api::sessions::{
 use crate::api::users::{Caller, Role};
 use crate::broker::Broker;
 use crate::cluster::proposal::{NoResponse, propose};
-use crate::cluster::session_purge::{self, PurgeError};
+use crate::jobs::session_purge::{self, PurgeError};
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 
@@ -194,7 +194,7 @@ fn read_deliveries(
             let item = Delivery {
                 age_s: message
                     .as_ref()
-                    .map(|_| broker.ages.age_s(shard.id(), record.body)),
+                    .map(|_| broker.jobs.ages.age_s(shard.id(), record.body)),
                 ..delivery(position, &record, message.as_deref())
             };
             size.add(&item);
@@ -304,7 +304,7 @@ pub(super) async fn purge(
     }
     let broker = &cluster.broker;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
-    session_purge::purge(broker, &local, &view).await?;
+    session_purge::purge(&broker.jobs, &local, &view).await?;
     ok(SessionEnded { ended: true })
 }
 

@@ -138,6 +138,7 @@ fn stored_consumers(broker: &Broker, sort: Sort, limit: usize) -> Vec<Consumer> 
             .ok()
             .and_then(|client_id| {
                 broker
+                    .jobs
                     .ages
                     .oldest_age_s(shard_of(broker, &client_id)?, &client_id)
             });

@@ -23,10 +23,10 @@ use crate::admin::query::Cluster;
 use crate::api::bridges::Bridge;
 use crate::base::ticks;
 use crate::broker::Broker;
-use crate::cluster::session_purge;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
 use crate::connectors::bridges;
+use crate::jobs::session_purge;
 use crate::transport::dial::Stream;
 use crate::transport::{Origin, Transport};
 
@@ -381,7 +381,7 @@ impl BridgeTask {
             user,
             "ending a session that uses the client ID of a bridge"
         );
-        if let Err(error) = session_purge::purge(broker, &local, &view).await {
+        if let Err(error) = session_purge::purge(&broker.jobs, &local, &view).await {
             tracing::warn!(client_id, %error, "failed to end session");
         }
     }

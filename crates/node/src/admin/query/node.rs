@@ -69,7 +69,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         links: links(broker),
         slow_fsync_ms: (broker.resources.responsiveness.slow_write())
             .map(|write| u64::try_from(write.as_millis()).unwrap_or(u64::MAX)),
-        group_members: broker.groups.local_members(),
+        group_members: broker.jobs.groups.local_members(),
         stalled_subscribers: broker.resources.stalls.subscribers(),
         bridges: bridges::report(&broker.connectors),
         sinks: sinks::report(&broker.connectors),

@@ -12,11 +12,11 @@ use raft_store::{
 };
 use session::SessionLimits;
 
-use crate::broker::Broker;
 use crate::cluster::proposal::{NoResponse, propose};
 use crate::delivery::backlog::LiveLimits;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
+use crate::jobs::Jobs;
 
 /// Why a session was not ended.
 #[derive(Debug, thiserror::Error)]
@@ -33,14 +33,14 @@ pub(crate) enum PurgeError {
 /// # Errors
 /// The shard does not respond, or the session now has another owner.
 pub(crate) async fn purge(
-    broker: &Broker,
+    jobs: &Jobs,
     local: &LocalIncarnation,
     view: &SessionView,
 ) -> Result<(), PurgeError> {
-    let shard = broker.cluster.shard_of(&view.client_id);
+    let shard = jobs.cluster.shard_of(&view.client_id);
     let Some(group) = group_of_queue(&view.client_id) else {
-        purge_in(broker, local, shard, view).await?;
-        crate::connectors::sinks::queue::replace(&broker.cluster, &view.client_id).await;
+        purge_in(jobs, local, shard, view).await?;
+        crate::connectors::sinks::queue::replace(&jobs.cluster, &view.client_id).await;
         return Ok(());
     };
     propose(local, shard, &GroupCommand::Declare(group, None).into()).await?;
@@ -52,7 +52,7 @@ pub(crate) async fn purge(
 /// # Errors
 /// As for [`purge`].
 pub(crate) async fn purge_in(
-    broker: &Broker,
+    jobs: &Jobs,
     local: &LocalIncarnation,
     shard: ShardId,
     view: &SessionView,
@@ -63,7 +63,7 @@ pub(crate) async fn purge_in(
         messages_max: 1,
         bytes_max: 1,
     };
-    let mailbox = Arc::new(Mailbox::new(limits, &broker.resources.pressure));
+    let mailbox = Arc::new(Mailbox::new(limits, &jobs.resources.pressure));
     let connection = local.registry.open(&mailbox);
     let ended = end_session(local, shard, view, local.holder(connection)).await;
     local.registry.close(connection);

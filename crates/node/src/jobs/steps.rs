@@ -11,7 +11,7 @@ use std::time::Duration;
 use raft_store::{Command, Feature, Layout, Response, ShardId};
 use tokio::time::{Instant, sleep};
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 
 /// Delay while this node cannot propose a step that is needed.
@@ -26,25 +26,24 @@ const PEER_TIMEOUT: Duration = Duration::from_millis(250);
 const PEER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Proposes the steps of a shard while this node leads it. Runs until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+pub(crate) async fn run(cluster: Arc<Cluster>, shard: ShardId) {
+    let Some(replica) = cluster.shards.shard(shard) else {
         return;
     };
     let mut needs_step = replica.steps_watch();
     let mut recent = RecentSteps::default();
     while needs_step.wait_for(|is_needed| *is_needed).await.is_ok() {
         // Without a lease, each attempt could leave an entry in the log.
-        if !broker.cluster.leads(shard) || broker.cluster.leased().is_none() {
+        if !cluster.leads(shard) || cluster.leased().is_none() {
             sleep(RETRY_DELAY).await;
             continue;
         }
         let deadline = Instant::now() + PEER_TIMEOUT;
-        while recent.must_wait_for(broker.cluster.slowest_peer_applied(shard))
-            && Instant::now() < deadline
+        while recent.must_wait_for(cluster.slowest_peer_applied(shard)) && Instant::now() < deadline
         {
             sleep(PEER_POLL_INTERVAL).await;
         }
-        let responses = propose_as_leader(&broker.cluster, shard, &[Command::Step]).await;
+        let responses = propose_as_leader(&cluster, shard, &[Command::Step]).await;
         if responses.first() == Some(&Response::Done) {
             recent.push(replica.applied_index());
         } else {
@@ -55,21 +54,21 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
 
 /// Writes the leader's `storage.segment_messages` and `cluster.entry_work` to the shard's log, once
 /// every member supports them.
-pub(crate) async fn log_layout(broker: &Broker, shard: ShardId) {
+pub(crate) async fn log_layout(cluster: &Cluster, shard: ShardId) {
     let positive = |value| NonZeroU32::new(value).unwrap_or(NonZeroU32::MIN);
     let wanted = Layout {
-        segment_messages: positive(broker.config.storage.segment_messages),
-        entry_work: positive(broker.config.cluster.entry_work),
+        segment_messages: positive(cluster.config.storage.segment_messages),
+        entry_work: positive(cluster.config.cluster.entry_work),
     };
-    let is_due = broker.cluster.shards.shard(shard).is_some_and(|replica| {
+    let is_due = cluster.shards.shard(shard).is_some_and(|replica| {
         replica.with_machine(|machine| {
             machine.has(Feature::Layout) && machine.layout() != Some(wanted)
         })
     });
-    if !is_due || broker.cluster.leased().is_none() {
+    if !is_due || cluster.leased().is_none() {
         return;
     }
-    let responses = propose_as_leader(&broker.cluster, shard, &[Command::SetLayout(wanted)]).await;
+    let responses = propose_as_leader(&cluster, shard, &[Command::SetLayout(wanted)]).await;
     if responses.first() == Some(&Response::Done) {
         let (segment_messages, entry_work) = (wanted.segment_messages, wanted.entry_work);
         tracing::info!(%shard, segment_messages, entry_work, "storage layout set");

@@ -17,7 +17,7 @@ use raft_store::ShardId;
 use tokio::task::JoinSet;
 
 use crate::api::groups::GroupMember;
-use crate::broker::Broker;
+use crate::jobs::Jobs;
 
 /// A member is stalled if an acknowledgement, or room in its socket, has been awaited for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
@@ -37,14 +37,14 @@ impl Groups {
 }
 
 /// Starts the tasks that serve the groups.
-pub(crate) fn spawn(broker: &Arc<Broker>, tasks: &mut JoinSet<()>) {
-    for shard in (0..broker.cluster.shards.count()).map(ShardId) {
-        tasks.spawn(duties::run(Arc::clone(broker), shard));
+pub(crate) fn spawn(jobs: &Arc<Jobs>, tasks: &mut JoinSet<()>) {
+    for shard in (0..jobs.cluster.shards.count()).map(ShardId) {
+        tasks.spawn(duties::run(Arc::clone(jobs), shard));
         if shard != ShardId::ZERO {
-            tasks.spawn(courier::pass_reports(Arc::clone(broker), shard));
-            tasks.spawn(courier::pass_loans(Arc::clone(broker), shard));
+            tasks.spawn(courier::pass_reports(Arc::clone(&jobs.cluster), shard));
+            tasks.spawn(courier::pass_loans(Arc::clone(&jobs.cluster), shard));
         }
     }
-    tasks.spawn(start::run(Arc::clone(broker)));
-    tasks.spawn(stalls::watch(Arc::clone(broker)));
+    tasks.spawn(start::run(Arc::clone(jobs)));
+    tasks.spawn(stalls::watch(Arc::clone(jobs)));
 }

@@ -9,13 +9,12 @@ use metrics::gauge;
 use raft_store::{BATCH_FORMAT, Command, Response, ShardId};
 
 use crate::base::{clock, ticks};
-use crate::broker::Broker;
-use crate::cluster::declarations::copy_declarations;
-use crate::cluster::fences;
 use crate::cluster::proposal::propose_as_leader;
-use crate::cluster::queue_limits::log_queue_limits;
-use crate::cluster::session_expiry::expire_sessions;
-use crate::cluster::steps::log_layout;
+use crate::jobs::declarations::copy_declarations;
+use crate::jobs::queue_limits::log_queue_limits;
+use crate::jobs::session_expiry::expire_sessions;
+use crate::jobs::steps::log_layout;
+use crate::jobs::{Jobs, fences};
 use crate::membership::upgrade;
 use crate::metrics::CLUSTER_VERSION;
 
@@ -25,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Runs the duties for the shards that this node currently leads, until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>) {
+pub(crate) async fn run(jobs: Arc<Jobs>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     let mut polled = clock::now();
     loop {
@@ -33,22 +32,22 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         let waited = clock::now().saturating_sub(polled).min(PAUSE_MAX);
         polled = clock::now();
         // An excluded node must not write to its data directory.
-        if broker.membership.histories.is_excluded() {
+        if jobs.membership.histories.is_excluded() {
             continue;
         }
-        if broker.cluster.serving().is_some() {
-            (broker.cluster.shards.iter()).for_each(|shard| shard.count_served(waited));
+        if jobs.cluster.serving().is_some() {
+            (jobs.cluster.shards.iter()).for_each(|shard| shard.count_served(waited));
         }
-        fences::lift(&broker).await;
-        raise_version(&broker).await;
-        for shard in (0..broker.cluster.shards.count()).map(ShardId) {
-            if broker.cluster.leads(shard) {
-                copy_declarations(&broker, shard).await;
-                expire_sessions(&broker, shard).await;
-                log_time(&broker, shard).await;
-                log_strategies(&broker, shard).await;
-                log_layout(&broker, shard).await;
-                log_queue_limits(&broker, shard).await;
+        fences::lift(&jobs.cluster).await;
+        raise_version(&jobs).await;
+        for shard in (0..jobs.cluster.shards.count()).map(ShardId) {
+            if jobs.cluster.leads(shard) {
+                copy_declarations(&jobs.cluster, shard).await;
+                expire_sessions(&jobs.cluster, shard).await;
+                log_time(&jobs, shard).await;
+                log_strategies(&jobs, shard).await;
+                log_layout(&jobs.cluster, shard).await;
+                log_queue_limits(&jobs, shard).await;
             }
         }
     }
@@ -58,11 +57,11 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 /// first in shard 0, then in the other shards. This enables the features of that format. An older
 /// binary can no longer read the log, so a member that is down, and may return with one, blocks the
 /// change.
-async fn raise_version(broker: &Broker) {
-    let due = upgrade::due_version(&broker.membership);
+async fn raise_version(jobs: &Jobs) {
+    let due = upgrade::due_version(&jobs.membership);
     let mut lowest = BATCH_FORMAT;
     let mut of_zero = 0;
-    for shard in broker.cluster.shards.iter() {
+    for shard in jobs.cluster.shards.iter() {
         let known = shard.overview().cluster_version;
         lowest = lowest.min(known);
         let is_zero = shard.id() == ShardId::ZERO;
@@ -77,9 +76,9 @@ async fn raise_version(broker: &Broker) {
                     version,
                     "setting the cluster version to the newest that all members support"
                 );
-                commands = upgrade::raise(&broker.membership, version);
+                commands = upgrade::raise(&jobs.membership, version);
             }
-            propose_as_leader(&broker.cluster, shard.id(), &commands).await;
+            propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
         }
     }
     gauge!(CLUSTER_VERSION).set(f64::from(lowest));
@@ -88,28 +87,28 @@ async fn raise_version(broker: &Broker) {
 /// Advances shard time with an empty entry if the log has been idle and a deadline is pending.
 /// Shard time advances only through entries. A shard without deadlines writes nothing, and neither
 /// does a node without a lease: without a quorum, each attempt would leave an entry in the log.
-async fn log_time(broker: &Broker, shard: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+async fn log_time(jobs: &Jobs, shard: ShardId) {
+    let Some(replica) = jobs.cluster.shards.shard(shard) else {
         return;
     };
     let now = replica.leader_time();
     let is_due = replica.with_machine(|machine| machine.is_time_due(now));
-    if is_due && broker.cluster.serving().is_some() {
-        propose_as_leader(&broker.cluster, shard, &[Command::Barrier]).await;
+    if is_due && jobs.cluster.serving().is_some() {
+        propose_as_leader(&jobs.cluster, shard, &[Command::Barrier]).await;
     }
 }
 
 /// Writes the leader's `mqtt.shared_strategy` to the shard's log. Replicas use the logged value,
 /// because they must pick the same member of a shared subscription regardless of their own
 /// configuration.
-async fn log_strategies(broker: &Broker, shard: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+async fn log_strategies(jobs: &Jobs, shard: ShardId) {
+    let Some(replica) = jobs.cluster.shards.shard(shard) else {
         return;
     };
-    let wanted = &broker.config.mqtt.shared_strategies;
+    let wanted = &jobs.cluster.config.mqtt.shared_strategies;
     let change = replica.with_machine(|machine| machine.change_strategies(wanted));
-    if let Some(change) = change.filter(|_| broker.cluster.serving().is_some())
-        && propose_as_leader(&broker.cluster, shard, &[change])
+    if let Some(change) = change.filter(|_| jobs.cluster.serving().is_some())
+        && propose_as_leader(&jobs.cluster, shard, &[change])
             .await
             .first()
             == Some(&Response::Done)

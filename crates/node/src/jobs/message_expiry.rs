@@ -9,7 +9,7 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 
 use crate::base::ticks::{self, Rest};
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 
 /// Minimum interval between passes over all sessions.
@@ -23,13 +23,13 @@ const REST: Rest = Rest {
 const ROUND_DELAY: Duration = Duration::from_millis(5);
 
 /// Frees expired messages while this node leads the shard. Runs until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+pub(crate) async fn run(cluster: Arc<Cluster>, shard: ShardId) {
+    let Some(replica) = cluster.shards.shard(shard) else {
         return;
     };
     let mut scan = ExpiryScan::default();
     loop {
-        let searching = pass(&broker, replica, &mut scan).await.unwrap_or_else(|| {
+        let searching = pass(&cluster, replica, &mut scan).await.unwrap_or_else(|| {
             scan = ExpiryScan::default();
             Duration::ZERO
         });
@@ -39,10 +39,10 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
 }
 
 /// Runs one pass. Returns the time spent searching, or `None` if this node cannot propose.
-async fn pass(broker: &Broker, replica: &Shard, scan: &mut ExpiryScan) -> Option<Duration> {
+async fn pass(cluster: &Cluster, replica: &Shard, scan: &mut ExpiryScan) -> Option<Duration> {
     let (shard, now) = (replica.id(), replica.leader_time());
     let mut searching = Duration::ZERO;
-    while broker.cluster.leads(shard) && broker.cluster.serving().is_some() {
+    while cluster.leads(shard) && cluster.serving().is_some() {
         if !replica.with_machine(|machine| machine.needs_expiry_scan(scan)) {
             return None;
         }
@@ -53,11 +53,7 @@ async fn pass(broker: &Broker, replica: &Shard, scan: &mut ExpiryScan) -> Option
         let Some(commands) = found else {
             return Some(searching);
         };
-        if propose_as_leader(&broker.cluster, shard, &commands)
-            .await
-            .len()
-            < commands.len()
-        {
+        if propose_as_leader(&cluster, shard, &commands).await.len() < commands.len() {
             return None;
         }
         sleep(ROUND_DELAY).await;

@@ -12,10 +12,10 @@ use super::wait::Wait;
 use crate::api::UnknownFields;
 use crate::api::groups::{GroupMember, MemberState};
 use crate::base::ticks;
-use crate::broker::Broker;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::registry::LocalMember;
+use crate::jobs::Jobs;
 use crate::metrics::count;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,15 +25,15 @@ const REPORTED_MAX: usize = 1_000;
 const REPORTED_NAME_BYTES_MAX: usize = 2 << 20;
 
 /// Checks the local members until the node stops.
-pub(crate) async fn watch(broker: Arc<Broker>) {
+pub(crate) async fn watch(jobs: Arc<Jobs>) {
     let mut known: BTreeMap<ConnectionId, Wait> = BTreeMap::new();
     loop {
         ticks::pause(CHECK_INTERVAL).await;
         let before = std::mem::take(&mut known);
         let mut members = Vec::new();
         // Without a lease, acknowledgements may wait unread.
-        if let Some(local) = broker.cluster.serving() {
-            members = local_members(&broker, &local);
+        if let Some(local) = jobs.cluster.serving() {
+            members = local_members(&jobs, &local);
             let mut late = Vec::new();
             for member in &members {
                 let now = Instant::now();
@@ -42,7 +42,7 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
                     member.mailbox.member.activity(),
                     now,
                 );
-                let timeout = broker.config.mqtt.shared_ack_timeout;
+                let timeout = jobs.cluster.config.mqtt.shared_ack_timeout;
                 let is_late = !timeout.is_zero() && wait.length(now) >= timeout;
                 set_stalled(member, is_late || wait.is_stalled(now));
                 if is_late {
@@ -50,15 +50,15 @@ pub(crate) async fn watch(broker: Arc<Broker>) {
                 }
                 known.insert(member.connection, wait);
             }
-            disconnect(&broker, &late);
+            disconnect(&jobs, &late);
         }
         let (stalled, others): (Vec<_>, Vec<_>) = members
             .iter()
             .partition(|member| member.mailbox.member.is_stalled());
         count::groups::stalled_members(stalled.iter().map(|member| member.groups.len()).sum());
         let stalled_first = stalled.into_iter().chain(others);
-        let memberships = stalled_first.flat_map(|member| describe(&broker, member));
-        *broker.groups.members.lock() = first_memberships(memberships);
+        let memberships = stalled_first.flat_map(|member| describe(&jobs, member));
+        *jobs.groups.members.lock() = first_memberships(memberships);
     }
 }
 
@@ -76,17 +76,14 @@ fn first_memberships(memberships: impl Iterator<Item = GroupMember>) -> Vec<Grou
 }
 
 /// Returns the connections of this node that are members of a group, or have left it and still have jobs.
-fn local_members(broker: &Broker, local: &LocalIncarnation) -> Vec<LocalMember> {
+fn local_members(jobs: &Jobs, local: &LocalIncarnation) -> Vec<LocalMember> {
     let mut members = local.registry.shared_members();
-    let zero = broker.cluster.shards.shard(ShardId::ZERO);
+    let zero = jobs.cluster.shards.shard(ShardId::ZERO);
     for (client_id, groups) in zero
         .map(|it| it.with_machine(Machine::departed_clients))
         .unwrap_or_default()
     {
-        let shard = broker
-            .cluster
-            .shards
-            .shard(broker.cluster.shard_of(&client_id));
+        let shard = jobs.cluster.shards.shard(jobs.cluster.shard_of(&client_id));
         let holder =
             shard.and_then(|shard| shard.with_machine(|it| it.session_view(&client_id))?.holder);
         if let Some(Holder {
@@ -127,8 +124,8 @@ fn set_stalled(member: &LocalMember, is_stalled: bool) {
 
 /// Disconnects the members that have exceeded the timeout, as far as shard 0 can do without them. Its log
 /// orders the stalls on all nodes, so the last member of a group to stall finds the others stalled.
-fn disconnect(broker: &Broker, late: &[&LocalMember]) {
-    let Some(zero) = broker
+fn disconnect(jobs: &Jobs, late: &[&LocalMember]) {
+    let Some(zero) = jobs
         .cluster
         .shards
         .shard(ShardId::ZERO)
@@ -137,10 +134,7 @@ fn disconnect(broker: &Broker, late: &[&LocalMember]) {
         return;
     };
     let is_lasting = |client_id: &&ClientId| {
-        let shard = broker
-            .cluster
-            .shards
-            .shard(broker.cluster.shard_of(client_id));
+        let shard = jobs.cluster.shards.shard(jobs.cluster.shard_of(client_id));
         shard.is_some_and(|shard| shard.with_machine(|it| it.has_lasting_session(client_id)))
     };
     let lasting = late
@@ -160,7 +154,7 @@ fn disconnect(broker: &Broker, late: &[&LocalMember]) {
     }
 }
 
-fn describe(broker: &Broker, member: &LocalMember) -> impl Iterator<Item = GroupMember> {
+fn describe(jobs: &Jobs, member: &LocalMember) -> impl Iterator<Item = GroupMember> {
     let load = &member.mailbox.member;
     let groups = member
         .groups
@@ -174,7 +168,7 @@ fn describe(broker: &Broker, member: &LocalMember) -> impl Iterator<Item = Group
         } else {
             MemberState::Connected
         },
-        node: Some(broker.cluster.node.0),
+        node: Some(jobs.cluster.node.0),
         is_persistent: member.is_hosted,
         // Only shard 0 counts the loans of a member.
         messages: 0,

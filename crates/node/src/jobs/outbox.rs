@@ -13,7 +13,7 @@ use raft_store::{Command, OutboxTarget, ProposerId, Response, Shard, ShardId};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::base::ticks;
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::delivery::waiter::CommandWaiter;
 
 /// Maximum number of items in a batch.
@@ -32,8 +32,8 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Moves the items for `target` out of the outbox of `source` until the node stops.
-pub(crate) async fn drain(broker: Arc<Broker>, source: ShardId, target: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(source) else {
+pub(crate) async fn drain(cluster: Arc<Cluster>, source: ShardId, target: ShardId) {
+    let Some(replica) = cluster.shards.shard(source) else {
         return;
     };
     let mut pushes = replica.outbox_watch();
@@ -42,7 +42,7 @@ pub(crate) async fn drain(broker: Arc<Broker>, source: ShardId, target: ShardId)
         pushes.mark_unchanged();
         if !replica.is_leader() {
             drain = Drain::new(source, target);
-        } else if drain.batch(&broker).await {
+        } else if drain.batch(&cluster).await {
             continue;
         }
         // Also poll, because leader changes and snapshots do not signal `pushes`.
@@ -80,12 +80,12 @@ impl Drain {
 
     /// Writes one batch to the target, and trims the source if that is due. Returns `false` if no
     /// items are pending.
-    async fn batch(&mut self, broker: &Broker) -> bool {
+    async fn batch(&mut self, cluster: &Cluster) -> bool {
         let due = self.trim_at.is_some_and(|at| at <= Instant::now());
         if due || self.taken.saturating_sub(self.trimmed) >= UNTRIMMED_ITEMS_MAX {
-            self.trim(broker, self.taken, Vec::new()).await;
+            self.trim(cluster, self.taken, Vec::new()).await;
         }
-        let Some(replica) = broker.cluster.shards.shard(self.source) else {
+        let Some(replica) = cluster.shards.shard(self.source) else {
             return false;
         };
         let to = OutboxTarget::Shard(self.target);
@@ -96,7 +96,7 @@ impl Drain {
         };
         let (first, last) = (*first, items.back().map_or(*first, |(number, _)| *number));
         let items = items.into_iter().map(|(_, item)| item).collect();
-        let mut commands = missed_declarations(broker, replica, self.target);
+        let mut commands = missed_declarations(cluster, replica, self.target);
         commands.push(Command::TakeOutbox(command::TakeOutbox {
             source: self.source,
             settled,
@@ -106,7 +106,7 @@ impl Drain {
         let proposer = ProposerId::Outbox {
             source: self.source,
         };
-        let written = broker.cluster.write(self.target, proposer, &commands).await;
+        let written = cluster.write(self.target, proposer, &commands).await;
         match written.as_deref().map(<[Response]>::last) {
             Ok(Some(Response::TookOutbox { refused })) if refused.is_empty() => {
                 self.taken = last;
@@ -116,7 +116,7 @@ impl Drain {
             // Only this task knows the refused items, so report them before sending more.
             Ok(Some(Response::TookOutbox { refused })) => {
                 let refused = refused.clone();
-                self.trim(broker, last, refused).await;
+                self.trim(cluster, last, refused).await;
                 self.taken = self.trimmed.max(self.taken);
             }
             Ok(answer) => {
@@ -135,17 +135,13 @@ impl Drain {
     }
 
     /// Reports to the source which items the target has taken and which it has refused.
-    async fn trim(&mut self, broker: &Broker, upto: u64, refused: Vec<u64>) {
+    async fn trim(&mut self, cluster: &Cluster, upto: u64, refused: Vec<u64>) {
         let command = [Command::Taken {
             target: OutboxTarget::Shard(self.target),
             upto,
             refused,
         }];
-        match broker
-            .cluster
-            .propose_idempotent(self.source, &command)
-            .await
-        {
+        match cluster.propose_idempotent(self.source, &command).await {
             Ok(_) => {
                 self.trimmed = upto;
                 self.trim_at = None;
@@ -163,10 +159,9 @@ impl Drain {
 /// Returns `NodeDown` commands for incarnations that have ended in the source but not in the
 /// target. They precede the items, so a message that such an incarnation still has in flight cannot
 /// follow its client's later ones (G4).
-fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<Command> {
+fn missed_declarations(cluster: &Cluster, source: &Shard, target: ShardId) -> Vec<Command> {
     // Declarations originate in shard 0.
-    let target = broker
-        .cluster
+    let target = cluster
         .shards
         .shard(target)
         .filter(|_| target != ShardId::ZERO);
@@ -184,21 +179,21 @@ fn missed_declarations(broker: &Broker, source: &Shard, target: ShardId) -> Vec<
 }
 
 /// Periodically reports to each shard which items the current incarnation has taken.
-pub(crate) async fn report_taken(broker: Arc<Broker>) {
+pub(crate) async fn report_taken(cluster: Arc<Cluster>) {
     let mut reported = BTreeMap::new();
     loop {
         ticks::pause(REPORT_INTERVAL).await;
-        let Some(local) = broker.cluster.dispatch.incarnation() else {
+        let Some(local) = cluster.dispatch.incarnation() else {
             continue;
         };
-        for shard in (0..broker.cluster.shards.count()).map(ShardId) {
-            let upto = broker.cluster.dispatch.outbox_taken(shard);
+        for shard in (0..cluster.shards.count()).map(ShardId) {
+            let upto = cluster.dispatch.outbox_taken(shard);
             let report = (local.id.incarnation, upto);
             if upto == 0 || reported.get(&shard) == Some(&report) {
                 continue;
             }
             reported.insert(shard, report);
-            let target = OutboxTarget::Node(broker.cluster.node, local.id.incarnation);
+            let target = OutboxTarget::Node(cluster.node, local.id.incarnation);
             let command = Command::Taken {
                 target,
                 upto,

@@ -3,7 +3,7 @@
 
 use raft_store::{Command, Response, ShardId};
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 use crate::metrics::count;
 
@@ -11,8 +11,8 @@ use crate::metrics::count;
 const EXPIRIES_MAX: usize = 1000;
 
 /// Proposes the end of sessions whose deadline has passed by the leader's clock.
-pub(crate) async fn expire_sessions(broker: &Broker, shard: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+pub(crate) async fn expire_sessions(cluster: &Cluster, shard: ShardId) {
+    let Some(replica) = cluster.shards.shard(shard) else {
         return;
     };
     let now = replica.leader_time();
@@ -24,7 +24,7 @@ pub(crate) async fn expire_sessions(broker: &Broker, shard: ShardId) {
             epoch: due.epoch,
         })
         .collect();
-    let responses = propose_as_leader(&broker.cluster, shard, &commands).await;
+    let responses = propose_as_leader(&cluster, shard, &commands).await;
     let expired = responses
         .iter()
         .filter(|response| **response == Response::Done);

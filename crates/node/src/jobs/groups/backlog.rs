@@ -6,22 +6,22 @@ use session::group::Status;
 
 use crate::api::UnknownFields;
 use crate::api::groups::{Group, GroupLimits, GroupMember, MemberState};
-use crate::broker::Broker;
+use crate::jobs::Jobs;
 
 /// Returns the groups in the order of their filters. A description copies the filter for each
 /// member, so it is made only when the caller asks for the next group.
-pub(crate) fn stored(broker: &Broker) -> impl Iterator<Item = Group> {
-    let zero = broker.cluster.shards.shard(ShardId::ZERO);
+pub(crate) fn stored(jobs: &Jobs) -> impl Iterator<Item = Group> {
+    let zero = jobs.cluster.shards.shard(ShardId::ZERO);
     let groups = zero.map(|zero| zero.with_machine(Machine::lent_groups));
-    groups.into_iter().flatten().map(|it| describe(broker, it))
+    groups.into_iter().flatten().map(|it| describe(jobs, it))
 }
 
-fn describe(broker: &Broker, group: LentGroup) -> Group {
+fn describe(jobs: &Jobs, group: LentGroup) -> Group {
     let member = |it: LentMember| {
-        let shard = broker
+        let shard = jobs
             .cluster
             .shards
-            .shard(broker.cluster.shard_of(&it.client_id));
+            .shard(jobs.cluster.shard_of(&it.client_id));
         let view = shard
             .and_then(|shard| shard.with_machine(|machine| machine.session_view(&it.client_id)));
         GroupMember {
@@ -47,7 +47,7 @@ fn describe(broker: &Broker, group: LentGroup) -> Group {
         messages: group.messages,
         oldest_age_s: group
             .oldest_body
-            .map(|body| broker.ages.age_s(ShardId::ZERO, body)),
+            .map(|body| jobs.ages.age_s(ShardId::ZERO, body)),
         members: group.members.into_iter().map(member).collect(),
         members_connected: 0,
         dead_letter_topic: group

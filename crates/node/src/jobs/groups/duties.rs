@@ -15,10 +15,10 @@ use session::group::Death;
 
 use super::grace::Grace;
 use crate::base::ticks::{self, Rest};
-use crate::broker::Broker;
 use crate::cluster::proposal::propose_as_leader;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::outbox_targets;
+use crate::jobs::Jobs;
 use crate::metrics::count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -37,8 +37,8 @@ const LETTER_BYTES_MAX: usize = 1 << 20;
 type Graces = BTreeMap<ClientId, (Grace, Option<Debtor>)>;
 
 /// Runs the duties while this node leads the shard, until the node stops.
-pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
+    let Some(replica) = jobs.cluster.shards.shard(shard) else {
         return;
     };
     let mut graces = Graces::new();
@@ -48,16 +48,16 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
                 it.has(Feature::JobRules) && it.is_lending() && it.awaited().next().is_none()
             })
         {
-            broker.cluster.dispatch.routes.address_groups_together();
+            jobs.cluster.dispatch.routes.address_groups_together();
         }
         let began = Instant::now();
-        let Some(local) = broker.cluster.serving().filter(|_| replica.is_leader()) else {
+        let Some(local) = jobs.cluster.serving().filter(|_| replica.is_leader()) else {
             graces.clear();
             ticks::pause(POLL_INTERVAL).await;
             continue;
         };
-        let mut commands = returns(&broker, replica, &mut graces);
-        commands.extend(burials(&broker, &local, replica));
+        let mut commands = returns(&jobs, replica, &mut graces);
+        commands.extend(burials(&jobs, &local, replica));
         if replica
             .with_machine(Machine::lending_deadline)
             .is_some_and(|at| at <= replica.leader_time())
@@ -65,7 +65,7 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
             commands.push(Command::Barrier);
         }
         let pause = REST.after(began.elapsed());
-        let responses = propose_as_leader(&broker.cluster, shard, &commands).await;
+        let responses = propose_as_leader(&jobs.cluster, shard, &commands).await;
         for (response, command) in responses.iter().zip(&commands) {
             if *response == Response::Done && is_burial(command) {
                 count::groups::dead_letter();
@@ -80,8 +80,8 @@ pub(crate) async fn run(broker: Arc<Broker>, shard: ShardId) {
 /// Returns the commands for the members whose grace has ended. A job returns if another member is connected,
 /// or if the job keeps failing and can become a dead letter. Otherwise the member keeps its jobs, and gets
 /// them again under their packet IDs.
-fn returns(broker: &Broker, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
-    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
+fn returns(jobs: &Jobs, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
+    let Some(zero) = jobs.cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let (mut known, now, mut commands) = (std::mem::take(graces), Instant::now(), Vec::new());
@@ -93,7 +93,7 @@ fn returns(broker: &Broker, replica: &Shard, graces: &mut Graces) -> Vec<Command
         let grace = Grace::after(before, &debtor, now);
         let mut is_finished = finished.flatten().as_ref() == Some(&debtor);
         if !is_finished
-            && grace.has_ended(broker.config.mqtt.shared_grace, now)
+            && grace.has_ended(jobs.cluster.config.mqtt.shared_grace, now)
             && commands.len() < RETURNS_MAX
         {
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
@@ -124,7 +124,7 @@ fn is_burial(command: &Command) -> bool {
     matches!(command, Command::Group(it) if matches!(**it, GroupCommand::Bury { .. }))
 }
 
-fn burials(broker: &Broker, local: &LocalIncarnation, replica: &Shard) -> Vec<Command> {
+fn burials(jobs: &Jobs, local: &LocalIncarnation, replica: &Shard) -> Vec<Command> {
     let (mut commands, mut bytes) = (Vec::new(), 0_usize);
     for dead in replica.with_machine(|it| it.dead_jobs(LETTERS_MAX)) {
         let Some((stored, publisher)) = replica.message(dead.body).zip(group_queue_id(&dead.group))
@@ -132,7 +132,7 @@ fn burials(broker: &Broker, local: &LocalIncarnation, replica: &Shard) -> Vec<Co
             continue;
         };
         let mut message = dead_letter(&stored.message, &dead);
-        broker.cluster.stamp(&mut message, &publisher, || None);
+        jobs.cluster.stamp(&mut message, &publisher, || None);
         let routes = local.routes.route(&publisher, &message);
         let targets = Targets {
             shards: routes.shards,

@@ -15,10 +15,10 @@ use raft_store::{
 use super::room;
 use crate::base::printable::shortened;
 use crate::base::ticks;
-use crate::broker::Broker;
+use crate::cluster::migration;
 use crate::cluster::proposal::{propose, propose_as_leader};
-use crate::cluster::{migration, session_purge};
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::jobs::{Jobs, session_purge};
 use crate::membership::upgrade;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,13 +28,13 @@ const MOVED_MAX: u32 = 2_048;
 
 /// Starts and joins the shards that this node leads, and joins the node. Ends when all have joined: a
 /// recovery requires a restart.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
+pub(crate) async fn run(jobs: Arc<Jobs>) {
+    let Some(zero) = jobs.cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     loop {
         ticks::pause(POLL_INTERVAL).await;
-        let Some(local) = broker.cluster.leased() else {
+        let Some(local) = jobs.cluster.leased() else {
             continue;
         };
         let (is_lending, awaited) =
@@ -49,15 +49,15 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 .await
                 .ok();
         }
-        for shard in broker.cluster.shards.iter().filter(|it| it.is_leader()) {
+        for shard in jobs.cluster.shards.iter().filter(|it| it.is_leader()) {
             if (is_lending || shard.id() == ShardId::ZERO)
                 && shard.with_machine(Machine::may_start_lending)
             {
-                start_shard(&broker, shard).await;
+                start_shard(&jobs, shard).await;
             } else if awaited.contains(&Joiner::Shard(shard.id()))
                 && shard.with_machine(Machine::is_lending)
             {
-                join_shard(&broker, &local, shard, zero).await;
+                join_shard(&jobs, &local, shard, zero).await;
             }
         }
     }
@@ -65,12 +65,12 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 
 /// Starts lending. Only cluster version 9 lets a group keep the room that its members had, so shard 0
 /// first rises to that version if a group needs the room.
-async fn start_shard(broker: &Broker, shard: &Shard) {
+async fn start_shard(jobs: &Jobs, shard: &Shard) {
     let mut commands = Vec::new();
     if shard.id() == ShardId::ZERO
         && !shard.with_machine(|it| it.has(Feature::KeptRoom))
-        && migration::outdated_peers(&broker.cluster).is_empty()
-        && let Some(group) = room::group_in_need(&broker.cluster.shards)
+        && migration::outdated_peers(&jobs.cluster).is_empty()
+        && let Some(group) = room::group_in_need(&jobs.cluster.shards)
     {
         let version = Feature::KeptRoom.version();
         tracing::warn!(
@@ -78,16 +78,16 @@ async fn start_shard(broker: &Broker, shard: &Shard) {
             version,
             "finalizing the upgrade, because 0.2.0 would drop messages of a migrated group"
         );
-        commands = upgrade::raise(&broker.membership, version);
+        commands = upgrade::raise(&jobs.membership, version);
     }
-    let shards = broker.cluster.shards.count();
+    let shards = jobs.cluster.shards.count();
     commands.push(GroupCommand::Start { shards }.into());
-    propose_as_leader(&broker.cluster, shard.id(), &commands).await;
+    propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
 }
 
 /// Returns `None` if it must be repeated.
 async fn join_shard(
-    broker: &Broker,
+    jobs: &Jobs,
     local: &LocalIncarnation,
     shard: &Shard,
     zero: &Shard,
@@ -98,7 +98,7 @@ async fn join_shard(
             break;
         }
         propose_as_leader(
-            &broker.cluster,
+            &jobs.cluster,
             shard.id(),
             &[GroupCommand::Enroll(unenrolled).into()],
         )
@@ -107,9 +107,9 @@ async fn join_shard(
     }
     let last_report = shard.with_machine(Machine::last_report);
     if shard.id() != ShardId::ZERO {
-        move_declarations(broker, local, shard).await?;
+        move_declarations(jobs, local, shard).await?;
     }
-    move_backlogs(broker, shard).await?;
+    move_backlogs(jobs, shard).await?;
     lead_until(shard, || !shard.with_machine(Machine::has_unplaced_jobs)).await?;
     let to_zero = OutboxTarget::Shard(ShardId::ZERO);
     let last_item = shard.with_machine(|it| it.last_outbox_item(to_zero));
@@ -144,7 +144,7 @@ async fn lead_until(shard: &Shard, condition: impl Fn() -> bool) -> Option<()> {
 }
 
 /// Declares the groups of a shard in shard 0, and ends their queues, whose messages follow.
-async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Shard) -> Option<()> {
+async fn move_declarations(jobs: &Jobs, local: &LocalIncarnation, shard: &Shard) -> Option<()> {
     for (client_id, group) in shard.with_machine(Machine::declared_queues) {
         let (limits, view) = shard.with_machine(|it| {
             it.group_queue_limits(&client_id)
@@ -166,7 +166,7 @@ async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Sh
         propose(local, ShardId::ZERO, &Command::Barrier)
             .await
             .ok()?;
-        broker.cluster.wait_until_in_force(ShardId::ZERO).await;
+        jobs.cluster.wait_until_in_force(ShardId::ZERO).await;
         // A second declaration has put one message in flight, which at QoS 2 would end with the session.
         let take_sent = GroupCommand::Return {
             client_id,
@@ -175,7 +175,7 @@ async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Sh
         };
         let response = propose(local, shard.id(), &take_sent.into()).await;
         (response.ok()? == Response::Done).then_some(())?;
-        session_purge::purge_in(broker, local, shard.id(), &view)
+        session_purge::purge_in(jobs, local, shard.id(), &view)
             .await
             .ok()?;
     }
@@ -186,7 +186,7 @@ async fn move_declarations(broker: &Broker, local: &LocalIncarnation, shard: &Sh
 ///
 /// A move passes only a limited number of other messages, so the burst of one group can hide that of
 /// another. All groups of a member are therefore tried again for as long as its queue shrinks.
-async fn move_backlogs(broker: &Broker, shard: &Shard) -> Option<()> {
+async fn move_backlogs(jobs: &Jobs, shard: &Shard) -> Option<()> {
     let mut queued_before = BTreeMap::new();
     loop {
         let (mut queued, mut orders) = (BTreeMap::new(), Vec::new());
@@ -207,13 +207,13 @@ async fn move_backlogs(broker: &Broker, shard: &Shard) -> Option<()> {
             return Some(());
         }
         queued_before = queued;
-        move_fronts(broker, shard, orders).await?;
+        move_fronts(jobs, shard, orders).await?;
     }
 }
 
 /// Takes the messages of each group from the front of a member's queue, until a move finds none.
 async fn move_fronts(
-    broker: &Broker,
+    jobs: &Jobs,
     shard: &Shard,
     mut left: Vec<(TopicFilter, ClientId)>,
 ) -> Option<()> {
@@ -231,7 +231,7 @@ async fn move_fronts(
         });
         let orders = Vec::from_iter(orders);
         let commands = Vec::from_iter(orders.iter().cloned().map(Command::MoveShared));
-        let responses = propose_as_leader(&broker.cluster, shard.id(), &commands).await;
+        let responses = propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
         (responses.len() == orders.len()).then_some(())?;
         let unfinished = orders
             .into_iter()

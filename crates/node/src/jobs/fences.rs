@@ -10,18 +10,17 @@ use std::collections::BTreeMap;
 
 use raft_store::{Command, ShardId};
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::expired_fences::ExpiredFence;
 
 /// Lifts the fences that have waited long enough.
-pub(crate) async fn lift(broker: &Broker) {
+pub(crate) async fn lift(cluster: &Cluster) {
     // After this delay, a `NodeDown` has reached every shard and every serving node.
-    let taken = broker
-        .cluster
+    let taken = cluster
         .dispatch
         .fences
-        .take(broker.config.cluster.node_down_after);
-    let local = broker.cluster.dispatch.incarnation();
+        .take(cluster.config.cluster.node_down_after);
+    let local = cluster.dispatch.incarnation();
     let mut commands: BTreeMap<ShardId, Vec<Command>> = BTreeMap::new();
     for ExpiredFence {
         shard,
@@ -32,10 +31,10 @@ pub(crate) async fn lift(broker: &Broker) {
         if let Some(local) = &local {
             local.registry.fence_end(&client_id, epoch);
         }
-        if !broker.cluster.leads(shard) {
+        if !cluster.leads(shard) {
             continue;
         }
-        for other in (0..broker.cluster.shards.count())
+        for other in (0..cluster.shards.count())
             .map(ShardId)
             .filter(|other| *other != shard)
         {
@@ -47,7 +46,7 @@ pub(crate) async fn lift(broker: &Broker) {
         }
     }
     for (shard, commands) in commands {
-        if let Err(error) = broker.cluster.propose_idempotent(shard, &commands).await {
+        if let Err(error) = cluster.propose_idempotent(shard, &commands).await {
             tracing::debug!(%shard, %error, "failed to lift fences; kept until the next takeover");
         }
     }

@@ -3,30 +3,27 @@
 
 use raft_store::{Command, QueueLimits, Response, ShardId};
 
-use crate::broker::Broker;
 use crate::cluster::proposal::propose_as_leader;
 use crate::config::QueueStorage;
+use crate::jobs::Jobs;
 
 /// Proposes the current limits of a shard that this node leads, if the log has other ones.
-pub(crate) async fn log_queue_limits(broker: &Broker, shard: ShardId) {
-    let logged = broker.cluster.shards.shard(shard).and_then(|replica| {
+pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
+    let logged = jobs.cluster.shards.shard(shard).and_then(|replica| {
         replica.with_machine(|machine| machine.maintains_queues().then(|| machine.queue_limits()))
     });
-    let Some(logged) = logged.filter(|_| broker.cluster.leased().is_some()) else {
+    let Some(logged) = logged.filter(|_| jobs.cluster.leased().is_some()) else {
         return;
     };
     let logged_share = logged.and_then(|logged| logged.disk_share_bytes);
     let reported = |node| {
-        if node == broker.cluster.node {
-            return Some(broker.resources.disk.queue_share_bytes()).filter(|share| *share > 0);
+        if node == jobs.cluster.node {
+            return Some(jobs.resources.disk.queue_share_bytes()).filter(|share| *share > 0);
         }
-        broker.cluster.reports.disk_share(node)
+        jobs.cluster.reports.disk_share(node)
     };
-    let share = share_of_majority(
-        broker.cluster.members().counted().map(reported),
-        logged_share,
-    );
-    let limits = broker
+    let share = share_of_majority(jobs.cluster.members().counted().map(reported), logged_share);
+    let limits = jobs
         .cluster
         .limits()
         .of_session(QueueStorage::Disk, u16::MAX, false);
@@ -40,7 +37,7 @@ pub(crate) async fn log_queue_limits(broker: &Broker, shard: ShardId) {
         return;
     }
     let responses =
-        propose_as_leader(&broker.cluster, shard, &[Command::SetQueueLimits(wanted)]).await;
+        propose_as_leader(&jobs.cluster, shard, &[Command::SetQueueLimits(wanted)]).await;
     if responses.first() == Some(&Response::Done)
         && let (None, Some(bytes)) = (logged_share, wanted.disk_share_bytes)
     {

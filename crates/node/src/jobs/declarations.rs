@@ -2,14 +2,14 @@
 
 use raft_store::{Command, Incarnation, NodeId, ShardId};
 
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 
 /// Copies the `NodeDown` declarations of shard 0 to another shard that this node leads.
-pub(crate) async fn copy_declarations(broker: &Broker, shard: ShardId) {
+pub(crate) async fn copy_declarations(cluster: &Cluster, shard: ShardId) {
     let (Some(zero), Some(replica)) = (
-        broker.cluster.shards.shard(ShardId::ZERO),
-        broker.cluster.shards.shard(shard),
+        cluster.shards.shard(ShardId::ZERO),
+        cluster.shards.shard(shard),
     ) else {
         return;
     };
@@ -28,7 +28,7 @@ pub(crate) async fn copy_declarations(broker: &Broker, shard: ShardId) {
         .filter(|(node, incarnation, down)| *down && is_new(*node, *incarnation))
         .map(|(node, incarnation, _)| Command::NodeDown { node, incarnation })
         .collect();
-    propose_as_leader(&broker.cluster, shard, &commands).await;
+    propose_as_leader(&cluster, shard, &commands).await;
 }
 
 #[cfg(test)]

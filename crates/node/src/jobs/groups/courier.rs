@@ -9,7 +9,7 @@ use raft_store::{Feature, GroupCommand, LoanBody, Machine, Response, SentLoan, S
 use tokio::time::{sleep, timeout_at};
 
 use crate::base::ticks;
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 
 /// The most loans or reports in a batch.
@@ -22,19 +22,18 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until a counter of a replica differs from `known`, or for the idle interval.
-async fn changed(broker: &Broker, replica: &Shard, counter: fn(&Machine) -> u64, known: u64) {
-    let routes = &broker.cluster.dispatch.routes;
+async fn changed(cluster: &Cluster, replica: &Shard, counter: fn(&Machine) -> u64, known: u64) {
+    let routes = &cluster.dispatch.routes;
     let changed = routes.until(|| replica.with_machine(counter) != known);
     timeout_at(ticks::next(IDLE_INTERVAL), changed).await.ok();
 }
 
 /// Passes the reports of a shard to shard 0 until the node stops.
-pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
-    let Some((own, zero)) = broker
-        .cluster
+pub(crate) async fn pass_reports(cluster: Arc<Cluster>, source: ShardId) {
+    let Some((own, zero)) = cluster
         .shards
         .shard(source)
-        .zip(broker.cluster.shards.shard(ShardId::ZERO))
+        .zip(cluster.shards.shard(ShardId::ZERO))
     else {
         return;
     };
@@ -59,14 +58,14 @@ pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
         if has_taken && deleted_at.elapsed() >= IDLE_INTERVAL {
             deleted_at = Instant::now();
             propose_as_leader(
-                &broker.cluster,
+                &cluster,
                 source,
                 &[GroupCommand::ReportsTaken(taken).into()],
             )
             .await;
         }
         let Some((&(first, _), &(newest, _))) = reports.first().zip(reports.last()) else {
-            changed(&broker, own, Machine::last_report, last).await;
+            changed(&cluster, own, Machine::last_report, last).await;
             continue;
         };
         let take = GroupCommand::TakeReports {
@@ -74,8 +73,7 @@ pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
             first,
             reports: reports.into_iter().map(|(_, it)| it).collect(),
         };
-        match broker
-            .cluster
+        match cluster
             .propose_idempotent(ShardId::ZERO, &[take.into()])
             .await
         {
@@ -86,12 +84,11 @@ pub(crate) async fn pass_reports(broker: Arc<Broker>, source: ShardId) {
 }
 
 /// Passes the loans for a shard's sessions to it until the node stops.
-pub(crate) async fn pass_loans(broker: Arc<Broker>, target: ShardId) {
-    let Some((own, zero)) = broker
-        .cluster
+pub(crate) async fn pass_loans(cluster: Arc<Cluster>, target: ShardId) {
+    let Some((own, zero)) = cluster
         .shards
         .shard(target)
-        .zip(broker.cluster.shards.shard(ShardId::ZERO))
+        .zip(cluster.shards.shard(ShardId::ZERO))
     else {
         return;
     };
@@ -105,14 +102,10 @@ pub(crate) async fn pass_loans(broker: Arc<Broker>, target: ShardId) {
         rotation = rotation.wrapping_add(1);
         let loans = unseen_loans(zero, own, rotation);
         if loans.is_empty() {
-            changed(&broker, zero, Machine::loans_away, known).await;
-        } else if propose_as_leader(
-            &broker.cluster,
-            target,
-            &[GroupCommand::Borrow(loans).into()],
-        )
-        .await
-        .first()
+            changed(&cluster, zero, Machine::loans_away, known).await;
+        } else if propose_as_leader(&cluster, target, &[GroupCommand::Borrow(loans).into()])
+            .await
+            .first()
             != Some(&Response::Done)
         {
             sleep(RETRY_DELAY).await;

@@ -16,12 +16,12 @@ use tokio::time::{sleep, timeout_at};
 
 use crate::access::will_author::{self, WillDenied};
 use crate::base::ticks;
-use crate::broker::Broker;
 use crate::cluster::presence;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::outbox_targets::{incarnations, shared_targets};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::GroupTarget;
+use crate::jobs::Jobs;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::losses::{self, Direction, Loss};
 use crate::metrics::count::{self};
@@ -62,26 +62,26 @@ impl Retention {
 }
 
 /// Publishes the due wills of a shard while this node leads it. Runs until the node stops.
-pub(crate) async fn publish_due(broker: Arc<Broker>, shard: ShardId) {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+pub(crate) async fn publish_due(jobs: Arc<Jobs>, shard: ShardId) {
+    let Some(replica) = jobs.cluster.shards.shard(shard) else {
         return;
     };
     let mut changes = replica.wills_watch();
     loop {
         changes.mark_unchanged();
         // After a full batch, continue immediately: more wills may be due.
-        if !publish_batch(&broker, shard).await {
+        if !publish_batch(&jobs, shard).await {
             drop(timeout_at(ticks::next(POLL_INTERVAL), changes.changed()).await);
         }
     }
 }
 
 /// Publishes one batch. Returns whether more wills may be due immediately.
-async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
-    let Some(replica) = broker.cluster.shards.shard(shard) else {
+async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
+    let Some(replica) = jobs.cluster.shards.shard(shard) else {
         return false;
     };
-    if !replica.is_leader() || broker.cluster.serving().is_none() {
+    if !replica.is_leader() || jobs.cluster.serving().is_none() {
         return false;
     }
     let now = replica.leader_time();
@@ -93,7 +93,7 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
     if is_late {
         // Advance shard time first: a CONNECT in flight may still cancel the will, in which case it
         // must not be stored.
-        let proposed = broker
+        let proposed = jobs
             .cluster
             .propose_idempotent(shard, &[Command::Barrier])
             .await;
@@ -104,14 +104,14 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
     }
     // Check the lease again, so that the policy has every change that was complete when the wills
     // became due.
-    if broker.cluster.serving().is_none() {
+    if jobs.cluster.serving().is_none() {
         return false;
     }
     let (is_full, count) = (due.len() == BATCH_MAX, due.len());
-    let (due, denied) = authorize(broker, due);
-    let stored = store_retained(broker, &due).await;
+    let (due, denied) = authorize(jobs, due);
+    let stored = store_retained(jobs, &due).await;
     // Match under the lease, so that the table has every acknowledged subscription (G5).
-    let Some(local) = broker.cluster.serving() else {
+    let Some(local) = jobs.cluster.serving() else {
         return false;
     };
     let discarded = denied.iter().map(|(will, _)| discard_will(will));
@@ -122,21 +122,21 @@ async fn publish_batch(broker: &Broker, shard: ShardId) -> bool {
         .collect();
     for will in &due {
         let retention = match stored.get(&will.epoch) {
-            None if is_stored(broker, will) => continue,
+            None if is_stored(jobs, will) => continue,
             None => Retention::None,
             Some(retention) => *retention,
         };
         let mut routes = local.routes.route(&will.client_id, &will.message);
         let skips_queues =
-            broker.resources.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos);
+            jobs.resources.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos);
         if skips_queues {
             losses.push((commands.len(), will, None));
         }
-        let mut publish = publish_will(broker, &local, will, routes, now);
+        let mut publish = publish_will(jobs, &local, will, routes, now);
         retention.apply_to(&mut publish, skips_queues);
         commands.push(Command::PublishWill(publish));
     }
-    match broker.cluster.propose_idempotent(shard, &commands).await {
+    match jobs.cluster.propose_idempotent(shard, &commands).await {
         Ok(responses) => {
             let claimed = Response::Claimed { claimed: true };
             losses.retain(|(at, ..)| responses.get(*at) == Some(&claimed));
@@ -168,9 +168,9 @@ fn remove_queues(routes: &mut Routes, qos: Qos) -> bool {
 }
 
 /// Splits wills into those that are still authorized, and those that are not.
-fn authorize(broker: &Broker, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, WillDenied)>) {
-    let policy = broker.cluster.access();
-    let check = broker.authentication.will_check(&policy);
+fn authorize(jobs: &Jobs, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, WillDenied)>) {
+    let policy = jobs.cluster.access();
+    let check = jobs.authentication.will_check(&policy);
     let (mut allowed, mut denied) = (Vec::new(), Vec::new());
     for will in due {
         match will
@@ -198,28 +198,28 @@ fn record_loss(will: &DueWill, reason: LossCause) {
     losses::record(&loss, true);
 }
 
-fn is_stored(broker: &Broker, will: &DueWill) -> bool {
-    will.message.retain && broker.config.mqtt.retain_available
+fn is_stored(jobs: &Jobs, will: &DueWill) -> bool {
+    will.message.retain && jobs.cluster.config.mqtt.retain_available
 }
 
 /// Decides how each retained will is stored. Wills that are missing from the result must be retried.
-async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Retention> {
+async fn store_retained(jobs: &Jobs, due: &[DueWill]) -> BTreeMap<Epoch, Retention> {
     let mut by_shard: BTreeMap<ShardId, Vec<&DueWill>> = BTreeMap::new();
     let mut stored = BTreeMap::new();
-    for will in due.iter().filter(|will| is_stored(broker, will)) {
-        if let Err(exhausted) = broker.resources.admit_retained_will(&will.message) {
+    for will in due.iter().filter(|will| is_stored(jobs, will)) {
+        if let Err(exhausted) = jobs.resources.admit_retained_will(&will.message) {
             record_loss(will, exhausted.loss_cause());
             stored.insert(will.epoch, Retention::None);
             continue;
         }
-        if broker.cluster.logs_messages() {
+        if jobs.cluster.logs_messages() {
             stored.insert(
                 will.epoch,
-                Retention::Logged(broker.cluster.logging(&will.message.topic)),
+                Retention::Logged(jobs.cluster.logging(&will.message.topic)),
             );
             continue;
         }
-        let shard = broker.cluster.shard_of_topic(&will.message.topic);
+        let shard = jobs.cluster.shard_of_topic(&will.message.topic);
         by_shard.entry(shard).or_default().push(will);
     }
     for (shard, wills) in by_shard {
@@ -229,12 +229,12 @@ async fn store_retained(broker: &Broker, due: &[DueWill]) -> BTreeMap<Epoch, Ret
                 Command::SetRetained(command::SetRetained {
                     client_id: will.client_id.clone(),
                     epoch: None,
-                    message: broker.cluster.to_retain(&will.message),
-                    limits: broker.cluster.retained_limits(),
+                    message: jobs.cluster.to_retain(&will.message),
+                    limits: jobs.cluster.retained_limits(),
                 })
             })
             .collect();
-        let responses = match broker.cluster.propose_idempotent(shard, &commands).await {
+        let responses = match jobs.cluster.propose_idempotent(shard, &commands).await {
             Ok(responses) => responses,
             Err(error) => {
                 tracing::debug!(%shard, %error, "failed to store retained wills; retrying");
@@ -271,7 +271,7 @@ fn discard_will(will: &DueWill) -> Command {
 
 /// Builds the command that consumes the will and sends it along these routes.
 fn publish_will(
-    broker: &Broker,
+    jobs: &Jobs,
     local: &LocalIncarnation,
     will: &DueWill,
     routes: Routes,
@@ -288,7 +288,7 @@ fn publish_will(
             shared: shared_targets(local, routes.shared, qos),
         },
         payload: event.map(|event| presence::payload(&will.message.payload, event, now)),
-        stamp: broker.cluster.stamp_of(&will.message, &will.client_id, || {
+        stamp: jobs.cluster.stamp_of(&will.message, &will.client_id, || {
             will_author::user_of(will)
         }),
     }
