@@ -67,7 +67,7 @@ use self::authorization::Guard;
 use self::config::Reloads;
 use self::listener::{BoundedListener, Remote};
 use self::problem::Problem;
-use crate::admin::query::Cluster;
+use crate::admin::query::Queries;
 use crate::api::config::{ConfigReloaded, TlsReloaded};
 use crate::api::problem::ProblemCode;
 use crate::base::audit::Trigger;
@@ -107,7 +107,7 @@ struct AdminState {
     /// The configuration that the node was started with.
     entries: Vec<Entry>,
     /// Set once the node has started.
-    cluster: OnceLock<Cluster>,
+    cluster: OnceLock<Queries>,
     subscriber: OnceLock<tail::Subscriber>,
     reloads: Reloads,
     /// Whether the port serves the dashboard (`admin.ui`).
@@ -120,9 +120,9 @@ struct AdminState {
 }
 
 impl AdminState {
-    fn cluster(&self) -> Result<&Cluster, Problem> {
-        let cluster = self.cluster.get();
-        cluster.ok_or_else(|| match self.health.membership_failure() {
+    fn queries(&self) -> Result<&Queries, Problem> {
+        let queries = self.cluster.get();
+        queries.ok_or_else(|| match self.health.membership_failure() {
             Some(reason) => Problem::unavailable(reason).code(ProblemCode::Idle),
             None => Problem::unavailable("the node is starting: retry later or use another node")
                 .code(ProblemCode::NoQuorum),
@@ -221,9 +221,9 @@ impl Serving {
         subscriber: tail::Subscriber,
     ) -> Result<(), StartError> {
         self.state.subscriber.set(subscriber).ok();
-        let cluster = Cluster::new(Arc::clone(broker));
+        let queries = Queries::new(Arc::clone(broker));
         // A process runs one node, so only the first call has an effect.
-        if self.state.cluster.set(cluster).is_ok() {
+        if self.state.cluster.set(queries).is_ok() {
             let stop = self.state.stop.clone();
             let watch = cluster_events::watch(Arc::clone(broker));
             tokio::spawn(async move { stop.run_until_cancelled(watch).await });

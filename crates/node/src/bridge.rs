@@ -197,7 +197,7 @@ impl BridgeTask {
     fn is_carried(&self) -> bool {
         self.direction == Direction::In
             && self.bridge.topics_going(Direction::Out).next().is_some()
-            && Record::read(&self.broker, &self.bridge).shares_connection(&self.bridge)
+            && Record::read(&self.broker.cluster, &self.bridge).shares_connection(&self.bridge)
     }
 
     fn activity(&self) -> Activity<'_> {

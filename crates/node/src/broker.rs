@@ -1,4 +1,4 @@
-//! The state that the tasks of a node share, and simple queries on it.
+//! The components that serve clients and operators, as `server.rs` has wired them together.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::jobs::Jobs;
 use crate::membership::Membership;
 use crate::resources::Resources;
 
-/// The state shared by all tasks of a node.
+/// A handle to each component, for the connections and the admin API. It has no state or behavior of its own,
+/// and no component knows it. A function that needs one component takes only that.
 #[derive(Debug)]
 pub(crate) struct Broker {
     /// The configuration that the node has started with.
@@ -18,9 +19,7 @@ pub(crate) struct Broker {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) resources: Arc<Resources>,
     pub(crate) membership: Arc<Membership>,
+    pub(crate) jobs: Arc<Jobs>,
     pub(crate) authentication: Arc<Authentication>,
     pub(crate) connectors: Arc<Connectors>,
-    pub(crate) jobs: Arc<Jobs>,
 }
-
-impl Broker {}

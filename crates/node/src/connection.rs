@@ -69,7 +69,7 @@ use crate::connection::end::End;
 use crate::connection::inbox::Inbox;
 use crate::connection::lifecycle::Requests;
 use crate::connection::membership::Membership;
-use crate::connection::pending::{ParkedPublishes, PendingPublishes};
+use crate::connection::pending::{PendingPublishes, StoringPublishes};
 use crate::connection::queue_overhead::QueueOverhead;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::retained::RetainedReads;
@@ -116,7 +116,7 @@ pub(crate) struct Connection {
     /// Whether queued messages may be older than those that a subscription now gets at QoS 0.
     has_lowered_qos: bool,
     /// Below cluster version 9: retained PUBLISHes that are being stored, in order.
-    parked: ParkedPublishes,
+    storing: StoringPublishes,
     /// SUBSCRIBEs and UNSUBSCRIBEs that are not yet acknowledged.
     subscriptions: PendingSubscriptions,
     /// Retained messages being read for new subscriptions.
@@ -173,7 +173,7 @@ impl Connection {
             queue_overhead: QueueOverhead::default(),
             sender,
             publishes: PendingPublishes::new(),
-            parked: ParkedPublishes::default(),
+            storing: StoringPublishes::default(),
             subscriptions: PendingSubscriptions::default(),
             retained,
             membership: None,
@@ -220,13 +220,25 @@ impl Connection {
     }
 
     /// Does all the work that is possible without waiting. Returns whether the node had its lease for it.
+    ///
+    /// The order of the steps matters:
+    /// 1. The reasons to close come first, so that a connection that must end does nothing more.
+    /// 2. Mail precedes packets, because a response can end the wait of the next packet. The policy is
+    ///    refreshed before both, so that a revoked client is served by neither.
+    /// 3. Everything that writes a message needs the lease (G8). The policy is refreshed again after that
+    ///    check, because only the lease shows that this node has applied every change of the rules.
+    /// 4. Waiting deliveries are sent before a read, so that no stored copy overtakes an older value, and
+    ///    again afterward, because the read adds copies and releases the live messages behind them.
+    /// 5. Acknowledgements follow the deliveries, so that an UNSUBACK follows its retained messages. The
+    ///    lease is checked again, because the process may have been paused meanwhile.
+    /// 6. The reports to the groups and to the mailbox come last, because they describe the result.
     fn work(&mut self) -> Result<bool, End> {
         (self.now, self.arrived) = (clock::timestamp(), Instant::now());
-        let has_news = self.mailbox.take_news();
-        if has_news && self.local.ended.is_cancelled() {
+        let state_changed = self.mailbox.take_state_change();
+        if state_changed && self.local.ended.is_cancelled() {
             return Err(End::IncarnationOver);
         }
-        if has_news && self.broker.cluster.liveness.lease.is_closing() {
+        if state_changed && self.broker.cluster.liveness.lease.is_closing() {
             return Err(End::closed(CloseCause::NoQuorum));
         }
         if let Some(end) = self
@@ -236,30 +248,30 @@ impl Connection {
         {
             return Err(end);
         }
-        self.follow_drain(has_news.then(|| self.broker.membership.drain.stage()));
+        self.follow_drain(state_changed.then(|| self.broker.membership.drain.stage()));
         self.refresh_policy()?;
         self.take_mail()?;
         self.continue_recheck();
         self.follow_forwarding();
         self.retry_waiting();
         self.take_packets()?;
-        let mut held = self.broker.cluster.liveness.lease.is_held();
-        if held {
+        let mut has_lease = self.broker.cluster.liveness.lease.is_held();
+        if has_lease {
             self.refresh_policy()?;
             self.deliver()?;
             self.read_retained()?;
             self.deliver()?;
-            self.settle_sender()?;
-            held = self.broker.cluster.liveness.lease.is_held();
+            self.finish_sender_pass()?;
+            has_lease = self.broker.cluster.liveness.lease.is_held();
         }
-        if held {
+        if has_lease {
             self.acknowledge_unread();
             self.acknowledge_unsubscribes();
             self.acknowledge_publishes();
         }
-        self.settle_membership();
-        self.settle();
-        Ok(held)
+        self.report_to_groups();
+        self.report_backlog();
+        Ok(has_lease)
     }
 
     /// Returns the most bytes of deliveries in the output buffer, and separately of responses.

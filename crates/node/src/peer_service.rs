@@ -172,7 +172,7 @@ impl Peers for PeerService {
         request: Request<RefusesRequest>,
     ) -> Result<Response<RefusesReply>, Status> {
         let refuses =
-            failure_detection::probe_as_witness(&self.monitor, &request.into_inner()).await?;
+            failure_detection::probe_as_witness(&self.cluster, &request.into_inner()).await?;
         Ok(Response::new(RefusesReply { refuses }))
     }
 

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use self::cluster_secret::ClusterSecret;
 use crate::api::config::{ConfigReloaded, TlsReloaded};
+use crate::authentication::Authentication;
 use crate::base::audit::{self, Trigger};
 use crate::base::file_watch::{self, FileWatch};
 use crate::base::ticks;
@@ -161,7 +162,7 @@ impl Reloader {
     pub(crate) fn reload_tls(&self) -> Result<TlsReloaded, TlsReloadError> {
         let mut reloaded = TlsReloaded::default();
         let mut failures = Vec::new();
-        let on_trust = |reload| apply_trust(&self.broker, reload);
+        let on_trust = |reload| apply_trust(&self.broker.authentication, reload);
         for outcome in self.broker.authentication.tls.reload(&on_trust) {
             match outcome.result {
                 Ok(true) => reloaded.changed.push(outcome.listener),
@@ -213,7 +214,7 @@ pub(crate) async fn watch_tls(broker: Arc<Broker>) {
             let results = broker
                 .authentication
                 .tls
-                .reload(&|reload| apply_trust(&broker, reload));
+                .reload(&|reload| apply_trust(&broker.authentication, reload));
             for changed in results.iter().filter(|one| matches!(one.result, Ok(true))) {
                 let what = format!("tls.{}", changed.listener);
                 audit::files_reloaded(Trigger::File, &what, &changed.result);
@@ -226,9 +227,9 @@ pub(crate) async fn watch_tls(broker: Arc<Broker>) {
 }
 
 /// Disconnects the clients that new CAs or CRLs exclude, or counts the failure to load them.
-fn apply_trust(broker: &Broker, reload: TrustReload) {
+fn apply_trust(authentication: &Authentication, reload: TrustReload) {
     match reload {
-        TrustReload::Applied => broker.authentication.recheck_access(),
+        TrustReload::Applied => authentication.recheck_access(),
         TrustReload::Failed => count::access_reload_failed(),
     }
 }

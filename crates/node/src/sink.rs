@@ -30,6 +30,7 @@ use crate::api::bridges::BridgeState;
 use crate::base::ticks;
 use crate::bridge::{POLL_INTERVAL, is_owner};
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::config::SinkConfig;
 use crate::connectors::sinks::queue::{self, Queue, QueueError};
 use crate::metrics::count;
@@ -45,7 +46,7 @@ pub(crate) async fn run_all(broker: Arc<Broker>) {
         let broker = Arc::clone(&broker);
         async move {
             if let Some(sink) = broker.config.sinks.get(index) {
-                join(run(&broker, sink), keep_queue(&broker, sink)).await;
+                join(run(&broker, sink), keep_queue(&broker.cluster, sink)).await;
             }
         }
     });
@@ -73,11 +74,11 @@ pub(crate) async fn await_queues(broker: Arc<Broker>) {
 
 /// Declares the queue again if it was deleted or retired through a node that does not have the sink. Never
 /// returns.
-async fn keep_queue(broker: &Broker, sink: &SinkConfig) {
+async fn keep_queue(cluster: &Cluster, sink: &SinkConfig) {
     loop {
         ticks::pause(REVIEW_INTERVAL).await;
-        if let Some(queue) = Queue::of(&broker.cluster, &sink.name)
-            && broker.cluster.serving().is_some()
+        if let Some(queue) = Queue::of(cluster, &sink.name)
+            && cluster.serving().is_some()
             && queue.is_missing()
         {
             // The owner reports why a declaration fails.

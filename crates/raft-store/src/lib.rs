@@ -86,11 +86,12 @@ pub mod proto {
 }
 
 pub use machine::{
-    Applied, BodyLookup, DeadJob, Debtor, DueSession, DueWill, ExpiryScan, FormerWill, GroupView,
-    LaterReplica, LentGroup, LentMember, Machine, MemberView, OutboxMarks, Outline, PendingWork,
-    PresenceEvent, QueueExtent, ReadError, RetainedLookup, RetainedPage, SINK_PREFIX,
-    SINK_TOKEN_PREFIX, SessionTally, SessionView, SharedItem, SinkQueue, StateError, StoredSession,
-    SubscriberView, Tables, VisitRow, WillOrigin, group_of_queue, group_queue_id, is_group_queue,
+    Applied, BodyLookup, DeadJob, DueSession, DueWill, ExpiryScan, FormerWill, GroupView,
+    LaterReplica, LentGroup, LentMember, Machine, MemberView, MemberWithLoans, OutboxMarks,
+    Outline, PendingWork, PresenceEvent, QueueExtent, ReadError, RetainedLookup, RetainedPage,
+    SINK_PREFIX, SINK_TOKEN_PREFIX, SessionTally, SessionView, SharedItem, SinkQueue, StateError,
+    StoredSession, SubscriberView, Tables, VisitRow, WillOrigin, group_of_queue, group_queue_id,
+    is_group_queue,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{

@@ -121,7 +121,7 @@ pub use expiry::ExpiryScan;
 pub use groups::{
     GroupView, MemberView, SharedItem, group_of_queue, group_queue_id, is_group_queue,
 };
-pub use lending::{DeadJob, Debtor, LentGroup, LentMember};
+pub use lending::{DeadJob, LentGroup, LentMember, MemberWithLoans};
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;

@@ -13,7 +13,7 @@ use raft_store::NodeId;
 
 use super::AdminState;
 use super::comparison::compare_replicas;
-use super::query::{Cluster, NodeStatus, Nodes, unreachable_nodes};
+use super::query::{NodeStatus, Nodes, Queries, unreachable_nodes};
 use super::request::{NoParams, Params};
 use super::response::{Reply, ok};
 use super::risks::{differing_settings, risks, slow_links};
@@ -56,8 +56,8 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Alerts> {
-    let cluster = match (state.cluster(), state.health.membership_failure()) {
-        (Ok(cluster), _) => cluster,
+    let queries = match (state.queries(), state.health.membership_failure()) {
+        (Ok(queries), _) => queries,
         (Err(_), Some(reason)) => {
             let detail = format!("This node is not participating in the cluster: {reason}");
             return ok(Alerts {
@@ -67,20 +67,20 @@ pub(super) async fn list(
         }
         (Err(problem), None) => return Err(problem),
     };
-    let nodes = cluster.nodes().await;
-    let voters = count_voters(cluster, &nodes);
-    let mut alerts = cluster_alerts(cluster);
-    alerts.extend(replica_alerts(cluster, &nodes));
+    let nodes = queries.nodes().await;
+    let voters = count_voters(queries, &nodes);
+    let mut alerts = cluster_alerts(queries);
+    alerts.extend(replica_alerts(queries, &nodes));
     alerts.extend(risk_alerts(&nodes));
     let outages = super::bridges::outages(&nodes).into_iter();
     alerts.extend(outages.map(|(node, detail)| warning(AlertName::BridgeDown, node, detail)));
-    let sinks = super::sinks::alerts(&cluster.broker, &nodes).into_iter();
+    let sinks = super::sinks::alerts(&queries.broker, &nodes).into_iter();
     alerts.extend(sinks.map(|(name, node, detail)| warning(name, node, detail)));
     let stalled = super::groups::stalled(&nodes);
     alerts.extend(stalled.map(|(node, detail)| warning(AlertName::MemberStalled, node, detail)));
-    let failing = super::groups::failing_jobs(&cluster.broker).into_iter();
+    let failing = super::groups::failing_jobs(&queries.broker.cluster).into_iter();
     alerts.extend(failing.map(|detail| warning(AlertName::JobFailing, None, detail)));
-    alerts.extend(queues::alerts(&cluster.broker).await);
+    alerts.extend(queues::alerts(&queries.broker.cluster).await);
     for (NodeId(node), status) in &nodes {
         match status {
             NodeStatus::Reported(report) => alerts.extend(node_alerts(*node, report, &voters)),
@@ -118,8 +118,8 @@ fn critical(name: AlertName, node: Option<u16>, detail: String) -> Alert {
     alert(name, Severity::Critical, node, detail)
 }
 
-fn count_voters(cluster: &Cluster, nodes: &Nodes) -> Voters {
-    let members = cluster.broker.cluster.members();
+fn count_voters(queries: &Queries, nodes: &Nodes) -> Voters {
+    let members = queries.broker.cluster.members();
     let is_down = |node: &NodeId| matches!(nodes.get(node), Some(NodeStatus::Unreachable));
     let is_ready = |node: &NodeId| matches!(nodes.get(node), Some(NodeStatus::Reported(report)) if report.ready);
     Voters {
@@ -129,9 +129,9 @@ fn count_voters(cluster: &Cluster, nodes: &Nodes) -> Voters {
     }
 }
 
-fn cluster_alerts(cluster: &Cluster) -> Vec<Alert> {
+fn cluster_alerts(queries: &Queries) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    let leaderless: Vec<String> = cluster
+    let leaderless: Vec<String> = queries
         .broker
         .cluster
         .shards
@@ -145,12 +145,12 @@ fn cluster_alerts(cluster: &Cluster) -> Vec<Alert> {
         shards => Some(format!("Shards {} have no leader", shards.join(", "))),
     };
     alerts.extend(detail.map(|detail| critical(AlertName::ShardWithoutLeader, None, detail)));
-    for conflict in cluster.broker.membership.histories.conflicts() {
+    for conflict in queries.broker.membership.histories.conflicts() {
         let node = conflict.node;
         let detail = format!("History conflict with node {node}: {}", conflict.detail);
         alerts.push(critical(AlertName::HistoryConflict, Some(node), detail));
     }
-    for BrokenLink { from, to } in super::cluster::broken_links(cluster) {
+    for BrokenLink { from, to } in super::cluster::broken_links(queries) {
         let detail = format!("Node {from} cannot reach node {to}");
         alerts.push(warning(AlertName::LinkBroken, None, detail));
     }
@@ -177,8 +177,8 @@ fn risk_alerts(nodes: &Nodes) -> Vec<Alert> {
 }
 
 /// Returns an alert for each shard whose replicas differ.
-fn replica_alerts(cluster: &Cluster, nodes: &Nodes) -> Vec<Alert> {
-    let shards = cluster
+fn replica_alerts(queries: &Queries, nodes: &Nodes) -> Vec<Alert> {
+    let shards = queries
         .broker
         .cluster
         .shards

@@ -30,7 +30,7 @@ use super::request::{Json, NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::Empty;
 use crate::api::cluster::BackupConfirmed;
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::liveness::incarnations::apply_committed;
 use crate::metrics::count;
 
@@ -79,7 +79,7 @@ pub(super) async fn backup(
     _: Params<NoParams>,
     Json(_): Json<Empty>,
 ) -> Result<Response, Problem> {
-    let broker = Arc::clone(&state.cluster()?.broker);
+    let broker = Arc::clone(&state.queries()?.broker);
     let success = Success::requested(&headers);
     if success == Success::Downloaded && is_outdated_cli(&headers) {
         return Err(Problem::conflict(
@@ -92,12 +92,12 @@ pub(super) async fn backup(
                       another node";
         return Err(Problem::conflict(detail));
     };
-    catch_up(&broker).await?;
+    catch_up(&broker.cluster).await?;
     let (chunks, sent) = mpsc::channel(CHUNKS_BUFFERED);
     let (started, has_started) = oneshot::channel();
     let writing = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        let written = write(&broker, started, chunks);
+        let written = write(&broker.cluster, started, chunks);
         attempt.end_download(&written);
         written
     });
@@ -153,9 +153,8 @@ async fn finish(writing: JoinHandle<Result<(), BackupError>>, success: Success) 
 }
 
 /// Waits until this node has applied everything that any node acknowledged before the call.
-async fn catch_up(broker: &Broker) -> Result<(), Problem> {
-    let local = broker
-        .cluster
+async fn catch_up(cluster: &Cluster) -> Result<(), Problem> {
+    let local = cluster
         .dispatch
         .incarnation()
         .ok_or_else(Problem::no_quorum)?;
@@ -168,8 +167,12 @@ async fn catch_up(broker: &Broker) -> Result<(), Problem> {
 type Chunks = mpsc::Sender<Bytes>;
 
 /// Writes the backup to `chunks`, and blocks until all of it is sent.
-fn write(broker: &Broker, started: oneshot::Sender<()>, chunks: Chunks) -> Result<(), BackupError> {
-    let members = broker.cluster.members();
+fn write(
+    cluster: &Cluster,
+    started: oneshot::Sender<()>,
+    chunks: Chunks,
+) -> Result<(), BackupError> {
+    let members = cluster.members();
     let members = members.members.iter();
     let members = members.map(|(node, member)| (*node, member.address.clone()));
     let writer = ChunkWriter {
@@ -181,7 +184,7 @@ fn write(broker: &Broker, started: oneshot::Sender<()>, chunks: Chunks) -> Resul
         started.send(()).ok();
     };
     let to = BufWriter::with_capacity(CHUNK_BYTES, writer);
-    let written = broker.cluster.shards.back_up(members, on_start, to);
+    let written = cluster.shards.back_up(members, on_start, to);
     match &written {
         Ok(()) => tracing::info!("backup written"),
         Err(error) => tracing::warn!(%error, "backup failed"),

@@ -40,7 +40,7 @@ pub(super) async fn list(
 ) -> Reply<BanPage> {
     let limit = limit(params.limit)?;
     let from: Option<String> = cursor::decode(params.cursor.as_deref())?;
-    let policy = state.cluster()?.broker.cluster.current_access().await?;
+    let policy = state.queries()?.broker.cluster.current_access().await?;
     let all = cluster_bans::starting_at(&policy.users.settings, &from.unwrap_or_default());
     let mut all = all.filter(|(_, terms)| terms.is_in_force()).map(describe);
     ok(BanPage {
@@ -56,7 +56,7 @@ pub(super) async fn add(
     _: Params<NoParams>,
     Json(body): Json<NewBan>,
 ) -> Reply<Ban> {
-    let (broker, target) = (&state.cluster()?.broker, parse(&body.target)?);
+    let (broker, target) = (&state.queries()?.broker, parse(&body.target)?);
     let reason = body.reason.unwrap_or_default();
     if reason.len() > REASON_BYTES_MAX {
         let detail = format!("the reason is too long: the limit is {REASON_BYTES_MAX} bytes");
@@ -105,7 +105,7 @@ pub(super) async fn remove(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<RemoveParams>,
 ) -> Reply<BanRemoved> {
-    let (broker, target) = (&state.cluster()?.broker, parse(&params.target)?);
+    let (broker, target) = (&state.queries()?.broker, parse(&params.target)?);
     let policy = broker.cluster.current_access().await?;
     if cluster_bans::find(&policy.users.settings, [target.clone()].into_iter()).is_none() {
         return Err(Problem::not_found(format!(

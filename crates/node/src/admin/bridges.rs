@@ -19,7 +19,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Bridges> {
-    let nodes = state.cluster()?.nodes().await;
+    let nodes = state.queries()?.nodes().await;
     ok(Bridges {
         bridges: merge(&nodes),
         incomplete: unreachable_nodes(&nodes),

@@ -16,7 +16,7 @@ use super::problem::Problem;
 use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use crate::access::reserved;
-use crate::admin::query::{Cluster, Connections};
+use crate::admin::query::{Connections, Queries};
 use crate::api::clients::{self, Client, ClientDetails, ClientPage, Disconnection, Kicked, Losses};
 use crate::api::sessions::Session;
 use crate::base::pattern::matches_pattern;
@@ -128,17 +128,17 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<ClientPage> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let limit = limit(params.limit)?;
     let mut filter = Filter::parse(params.filter.as_deref().unwrap_or_default())?;
     filter.skips_internal &= !params.include_internal;
     let cursor = params.cursor.as_deref();
     let Page { views, next } = match params.sort.as_deref().map(Order::parse).transpose()? {
-        Some(order) => sorted_page(cluster, &filter, order, cursor, limit).await?,
-        None => page_by_id(cluster, &filter, cursor, limit).await?,
+        Some(order) => sorted_page(queries, &filter, order, cursor, limit).await?,
+        None => page_by_id(queries, &filter, cursor, limit).await?,
     };
     let holders = views.iter().filter_map(|(_, view)| view.holder);
-    let connections = cluster.connections(holders, false).await;
+    let connections = queries.connections(holders, false).await;
     ok(ClientPage {
         clients: views
             .iter()
@@ -156,17 +156,17 @@ struct Page {
 }
 
 fn scan<'a>(
-    cluster: &'a Cluster,
+    queries: &'a Queries,
     after: Option<&codec::ClientId>,
     wanted: usize,
 ) -> Scan<'a, SessionView> {
     let read = raft_store::Machine::sessions_after;
-    Scan::new(&cluster.broker, read, |view| &view.client_id, after, wanted)
+    Scan::new(&queries.broker, read, |view| &view.client_id, after, wanted)
 }
 
 /// Scans all clients. The cursor is an offset, because the values in a column change constantly.
 async fn sorted_page(
-    cluster: &Cluster,
+    queries: &Queries,
     filter: &Filter,
     order: Order,
     cursor: Option<&str>,
@@ -181,7 +181,7 @@ async fn sorted_page(
     }
     let end = skipped.saturating_add(limit);
     let mut views = Vec::new();
-    for (scanned, (shard, view)) in (1_usize..).zip(scan(cluster, None, usize::MAX)) {
+    for (scanned, (shard, view)) in (1_usize..).zip(scan(queries, None, usize::MAX)) {
         if filter.matches(&view) {
             views.push((shard, view));
         }
@@ -211,7 +211,7 @@ fn names(view: &SessionView) -> [&str; 3] {
 }
 
 async fn page_by_id(
-    cluster: &Cluster,
+    queries: &Queries,
     filter: &Filter,
     cursor: Option<&str>,
     limit: usize,
@@ -224,7 +224,7 @@ async fn page_by_id(
     let mut last = after.clone();
     let mut scanned = 0_usize;
     let (mut size, mut has_more) = (PageSize::new(limit), false);
-    for (shard, view) in scan(cluster, after.as_ref(), limit) {
+    for (shard, view) in scan(queries, after.as_ref(), limit) {
         if size.is_full() || scanned == SCANNED_MAX {
             has_more = true;
             break;
@@ -252,10 +252,10 @@ pub(super) async fn one(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<ClientDetails> {
-    let cluster = state.cluster()?;
-    let (shard, view) = find(cluster, &name)?;
-    let connections = cluster.connections(view.holder, false).await;
-    let last_end = cluster.last_end(view.client_id.as_str()).await;
+    let queries = state.queries()?;
+    let (shard, view) = find(queries, &name)?;
+    let connections = queries.connections(view.holder, false).await;
+    let last_end = queries.last_end(view.client_id.as_str()).await;
     ok(ClientDetails {
         client: describe(shard, &view, &connections),
         incomplete: incomplete(&connections),
@@ -273,8 +273,8 @@ pub(super) async fn kick(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<Kicked> {
-    let cluster = state.cluster()?;
-    let (_, view) = find(cluster, &name)?;
+    let queries = state.queries()?;
+    let (_, view) = find(queries, &name)?;
     let Some(holder) = view.holder else {
         return Err(Problem::conflict(format!(
             "client {:?} is not connected; to delete its session, use --purge (API: DELETE \
@@ -282,7 +282,7 @@ pub(super) async fn kick(
             shortened(&name.0)
         )));
     };
-    let closed = close(cluster, &view, holder).await?;
+    let closed = close(queries, &view, holder).await?;
     ok(Kicked {
         node: holder.node.0,
         closed,
@@ -291,14 +291,14 @@ pub(super) async fn kick(
 
 /// Closes a client's connection. Returns whether the local replica recorded that in time.
 pub(super) async fn close(
-    cluster: &Cluster,
+    queries: &Queries,
     view: &SessionView,
     holder: Holder,
 ) -> Result<bool, Problem> {
-    cluster.kick(holder).await?;
+    queries.kick(holder).await?;
     let is_open = || {
-        let shard = cluster.broker.cluster.shard_of(&view.client_id);
-        let now = cluster
+        let shard = queries.broker.cluster.shard_of(&view.client_id);
+        let now = queries
             .broker
             .cluster
             .shards
@@ -318,10 +318,10 @@ pub(super) async fn close(
 
 /// Looks up a client that is connected or has a session. Its record can outlive both, until a
 /// connection that was taken over is recorded as closed.
-pub(super) fn find(cluster: &Cluster, name: &Name) -> Result<(ShardId, SessionView), Problem> {
+pub(super) fn find(queries: &Queries, name: &Name) -> Result<(ShardId, SessionView), Problem> {
     let client_id = name.client_id()?;
-    let shard = cluster.broker.cluster.shard_of(&client_id);
-    let view = cluster
+    let shard = queries.broker.cluster.shard_of(&client_id);
+    let view = queries
         .broker
         .cluster
         .shards

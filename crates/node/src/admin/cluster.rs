@@ -9,7 +9,7 @@ use raft_store::{Member, NodeId, ShardId};
 use super::AdminState;
 use super::comparison::compare_replicas;
 use super::problem::Problem;
-use super::query::{Cluster, NodeStatus, unreachable_nodes};
+use super::query::{NodeStatus, Queries, unreachable_nodes};
 use super::request::{Json, Name, NoParams, Params};
 use super::response::{Reply, ok};
 use super::risks::{differing_settings, risks, stalled_nodes};
@@ -33,9 +33,9 @@ pub(super) async fn cluster(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<api::cluster::Cluster> {
-    let cluster = state.cluster()?;
-    let broker = &cluster.broker;
-    let nodes = cluster.nodes().await;
+    let queries = state.queries()?;
+    let broker = &queries.broker;
+    let nodes = queries.nodes().await;
     let stored = statistics::stored(&broker.cluster);
     let tolerance = broker.membership.fault_tolerance();
     ok(api::cluster::Cluster {
@@ -44,8 +44,8 @@ pub(super) async fn cluster(
             .membership
             .history()
             .map(|history| history.id.to_string()),
-        history_conflicts: history_conflicts(cluster),
-        broken_links: broken_links(cluster),
+        history_conflicts: history_conflicts(queries),
+        broken_links: broken_links(queries),
         asked: broker.cluster.node.0,
         has_quorum: broker.cluster.liveness.lease.is_held(),
         failures_tolerated: Some(tolerance.failures_tolerated()),
@@ -56,11 +56,11 @@ pub(super) async fn cluster(
         differing_settings: differing_settings(&nodes),
         nodes: nodes
             .iter()
-            .map(|(node, status)| node_summary(cluster, *node, status))
+            .map(|(node, status)| node_summary(queries, *node, status))
             .collect(),
-        version: Some(upgrade::version(&broker.membership).report()),
-        history: member_events(cluster),
-        shards: shard_summaries(cluster),
+        version: Some(upgrade::version(&broker.cluster).report()),
+        history: member_events(queries),
+        shards: shard_summaries(queries),
         sessions: stored.sessions,
         sessions_disconnected: stored.disconnected,
         stored_subscriptions: stored.subscriptions,
@@ -70,8 +70,8 @@ pub(super) async fn cluster(
     })
 }
 
-fn history_conflicts(cluster: &Cluster) -> Vec<HistoryConflict> {
-    let conflicts = cluster.broker.membership.histories.conflicts().into_iter();
+fn history_conflicts(queries: &Queries) -> Vec<HistoryConflict> {
+    let conflicts = queries.broker.membership.histories.conflicts().into_iter();
     conflicts
         .map(|conflict| HistoryConflict {
             node: conflict.node,
@@ -81,8 +81,8 @@ fn history_conflicts(cluster: &Cluster) -> Vec<HistoryConflict> {
         .collect()
 }
 
-pub(super) fn broken_links(cluster: &Cluster) -> Vec<BrokenLink> {
-    let links = cluster.broker.cluster.liveness.broken_links().into_iter();
+pub(super) fn broken_links(queries: &Queries) -> Vec<BrokenLink> {
+    let links = queries.broker.cluster.liveness.broken_links().into_iter();
     links
         .map(|link| BrokenLink {
             from: link.from,
@@ -92,13 +92,13 @@ pub(super) fn broken_links(cluster: &Cluster) -> Vec<BrokenLink> {
 }
 
 /// Returns the last time that each node rejoined with a new log or was removed.
-fn member_events(cluster: &Cluster) -> Vec<MemberEvent> {
-    let Some(zero) = cluster.broker.cluster.shards.shard(ShardId::ZERO) else {
+fn member_events(queries: &Queries) -> Vec<MemberEvent> {
+    let Some(zero) = queries.broker.cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let mut events = zero.with_machine(|machine| machine.later_replicas().collect::<Vec<_>>());
     // A current member without a log has not been removed; it has yet to join.
-    let members = cluster.broker.cluster.members();
+    let members = queries.broker.cluster.members();
     events.retain(|(node, later)| {
         !later.replica.is_tombstone() || !members.members.contains_key(node)
     });
@@ -120,8 +120,8 @@ pub(super) async fn shards(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Shards> {
-    let cluster = state.cluster()?;
-    let nodes = cluster.nodes().await;
+    let queries = state.queries()?;
+    let nodes = queries.nodes().await;
     let with_replicas = |summary: ShardSummary| {
         let mut results = compare_replicas(&nodes, ShardId(summary.shard)).results;
         let replicas = nodes.iter().filter_map(|(node, status)| {
@@ -134,7 +134,7 @@ pub(super) async fn shards(
         }
     };
     ok(Shards {
-        shards: shard_summaries(cluster)
+        shards: shard_summaries(queries)
             .into_iter()
             .map(with_replicas)
             .collect(),
@@ -148,8 +148,8 @@ pub(super) async fn node(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<Node> {
-    let cluster = state.cluster()?;
-    ok(cluster.node(member(cluster, &name)?).await?)
+    let queries = state.queries()?;
+    ok(queries.node(member(queries, &name)?).await?)
 }
 
 /// Handles `GET /nodes/{id}/history`.
@@ -158,8 +158,8 @@ pub(super) async fn node_history(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<NodeHistory> {
-    let cluster = state.cluster()?;
-    ok(cluster.node_history(member(cluster, &name)?).await?)
+    let queries = state.queries()?;
+    ok(queries.node_history(member(queries, &name)?).await?)
 }
 
 /// Handles `GET /nodes/{id}/quorum-critical`: returns 503 if stopping the node would leave the
@@ -169,9 +169,9 @@ pub(super) async fn quorum_critical(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<QuorumCritical> {
-    let cluster = state.cluster()?;
-    let node = member(cluster, &name)?;
-    let reason = match cluster.status(node).await {
+    let queries = state.queries()?;
+    let node = member(queries, &name)?;
+    let reason = match queries.status(node).await {
         NodeStatus::Reported(report) => report.quorum_critical,
         // The quorum does not depend on a node that is not participating.
         NodeStatus::Idle { .. } => None,
@@ -194,12 +194,12 @@ pub(super) async fn drain(
     _: Params<NoParams>,
     Json(body): Json<DrainRequest>,
 ) -> Reply<Draining> {
-    let cluster = state.cluster()?;
-    let node = member(cluster, &name)?;
+    let queries = state.queries()?;
+    let node = member(queries, &name)?;
     let limit = body
         .timeout_s
         .map(|seconds| Duration::from_secs(seconds.into()));
-    match cluster.drain(node, limit, body.force).await? {
+    match queries.drain(node, limit, body.force).await? {
         None => ok(Draining {
             node: node.0,
             draining: true,
@@ -219,9 +219,9 @@ pub(super) async fn undrain(
     _: Params<NoParams>,
     Json(_): Json<Empty>,
 ) -> Reply<Draining> {
-    let cluster = state.cluster()?;
-    let node = member(cluster, &name)?;
-    cluster.undrain(node).await?;
+    let queries = state.queries()?;
+    let node = member(queries, &name)?;
+    queries.undrain(node).await?;
     ok(Draining {
         node: node.0,
         draining: false,
@@ -234,12 +234,12 @@ pub(super) async fn transfer(
     _: Params<NoParams>,
     Json(body): Json<TransferRequest>,
 ) -> Reply<Transfers> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let to = NodeId(body.to);
-    if !cluster.broker.cluster.is_member(to) {
+    if !queries.broker.cluster.is_member(to) {
         return Err(Problem::bad_request(not_a_member(to)));
     }
-    let shards = cluster
+    let shards = queries
         .broker
         .cluster
         .shards
@@ -250,12 +250,12 @@ pub(super) async fn transfer(
         .map(|shard| (shard, to))
         .collect();
     if let Some(shard) = body.shard.filter(|_| targets.is_empty()) {
-        let last = cluster.broker.cluster.shards.count().saturating_sub(1);
+        let last = queries.broker.cluster.shards.count().saturating_sub(1);
         return Err(Problem::bad_request(format!(
             "shard {shard} does not exist: the highest shard number is {last}"
         )));
     }
-    transfer_all(cluster, targets).await
+    transfer_all(queries, targets).await
 }
 
 /// Handles `POST /cluster/leaders/balance`: transfers each shard to its preferred leader.
@@ -264,31 +264,31 @@ pub(super) async fn balance(
     _: Params<NoParams>,
     Json(_): Json<Empty>,
 ) -> Reply<Transfers> {
-    let cluster = state.cluster()?;
-    let targets = cluster
+    let queries = state.queries()?;
+    let targets = queries
         .broker
         .cluster
         .shards
         .iter()
         .filter_map(|shard| Some((shard.id(), shard.status().preferred_leader?)))
         .collect();
-    transfer_all(cluster, targets).await
+    transfer_all(queries, targets).await
 }
 
 /// Transfers each shard to its target. A failure does not stop the
 /// remaining transfers.
-async fn transfer_all(cluster: &Cluster, targets: Vec<(ShardId, NodeId)>) -> Reply<Transfers> {
+async fn transfer_all(queries: &Queries, targets: Vec<(ShardId, NodeId)>) -> Reply<Transfers> {
     let mut moved = Vec::new();
     let mut failed = Vec::new();
     for (shard, to) in targets {
-        let leader = cluster
+        let leader = queries
             .broker
             .cluster
             .shards
             .shard(shard)
             .and_then(|shard| shard.leader());
         // The current leader is told too, so that it keeps the shard.
-        match cluster.transfer(shard, to).await {
+        match queries.transfer(shard, to).await {
             Ok(()) | Err(_) if leader == Some(to) => {}
             Ok(()) => moved.push(Transfer {
                 shard: shard.0,
@@ -307,9 +307,9 @@ async fn transfer_all(cluster: &Cluster, targets: Vec<(ShardId, NodeId)>) -> Rep
     Err(Problem::transfers_failed(moved, failed))
 }
 
-fn member(cluster: &Cluster, name: &Name) -> Result<NodeId, Problem> {
+fn member(queries: &Queries, name: &Name) -> Result<NodeId, Problem> {
     let node = name.node()?;
-    if cluster.broker.cluster.is_member(node) {
+    if queries.broker.cluster.is_member(node) {
         return Ok(node);
     }
     Err(Problem::not_found(not_a_member(node)))
@@ -320,8 +320,8 @@ fn not_a_member(node: NodeId) -> String {
 }
 
 /// Describes each shard as seen by the local replica.
-fn shard_summaries(cluster: &Cluster) -> Vec<ShardSummary> {
-    let statuses = cluster
+fn shard_summaries(queries: &Queries) -> Vec<ShardSummary> {
+    let statuses = queries
         .broker
         .cluster
         .shards
@@ -364,8 +364,8 @@ fn replica(node: NodeId, status: &ReplicaStatus, result: Option<ComparisonResult
     }
 }
 
-fn node_summary(cluster: &Cluster, node: NodeId, status: &NodeStatus) -> NodeSummary {
-    let broker = &cluster.broker;
+fn node_summary(queries: &Queries, node: NodeId, status: &NodeStatus) -> NodeSummary {
+    let broker = &queries.broker;
     let report = status.report();
     let (state, reason) = node_state(status);
     let led = broker

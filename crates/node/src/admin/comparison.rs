@@ -14,14 +14,14 @@ use tokio::time::{Instant, sleep};
 
 use super::AdminState;
 use super::problem::Problem;
-use super::query::{Cluster, Nodes};
+use super::query::{Nodes, Queries};
 use super::request::{Json, NoParams, Params};
 use super::response::{Reply, ok};
 use crate::api::Empty;
 use crate::api::nodes::ReplicaStatus;
 use crate::api::shards::{ComparisonResult, ComparisonStarted};
 use crate::base::ticks;
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::metrics::count;
 
 /// How long a request waits for a shard to have a leader.
@@ -148,10 +148,10 @@ pub(super) async fn compare(
     _: Params<NoParams>,
     Json(_): Json<Empty>,
 ) -> Reply<ComparisonStarted> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     broker.cluster.current_access().await?;
     for shard in broker.cluster.shards.iter().map(Shard::id) {
-        start(broker, shard).await.map_err(|error| {
+        start(&broker.cluster, shard).await.map_err(|error| {
             Problem::unavailable(format!(
                 "cannot start the comparison of shard {shard}: {error}"
             ))
@@ -163,14 +163,10 @@ pub(super) async fn compare(
 }
 
 /// Starts the comparison of a shard, and retries while its leader changes.
-async fn start(broker: &Broker, shard: ShardId) -> Result<(), WriteError> {
+async fn start(cluster: &Cluster, shard: ShardId) -> Result<(), WriteError> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        match broker
-            .cluster
-            .propose_idempotent(shard, &[Command::Compare])
-            .await
-        {
+        match cluster.propose_idempotent(shard, &[Command::Compare]).await {
             Ok(_) => return Ok(()),
             Err(error) if Instant::now() >= deadline => return Err(error),
             Err(_) => sleep(START_RETRY_INTERVAL).await,
@@ -186,37 +182,32 @@ pub(super) async fn run(state: Arc<AdminState>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     loop {
         tick.tick().await;
-        let Some(cluster) = state.cluster.get() else {
+        let Some(queries) = state.cluster.get() else {
             continue;
         };
-        start_if_due(&cluster.broker, started).await;
-        report_results(cluster, &mut reported).await;
+        start_if_due(&queries.broker.cluster, started).await;
+        report_results(queries, &mut reported).await;
     }
 }
 
 /// Starts the comparison of at most one shard, because each comparison loads every node's disk.
-async fn start_if_due(broker: &Broker, started: Instant) {
+async fn start_if_due(cluster: &Cluster, started: Instant) {
     let is_due = |shard: &&Shard| match shard.status().compared {
         None => started.elapsed() >= INITIAL_DELAY,
         Some(last) => last.since.elapsed() >= COMPARE_INTERVAL,
     };
-    let mut led = broker
-        .cluster
-        .shards
-        .iter()
-        .filter(|shard| shard.is_leader());
+    let mut led = cluster.shards.iter().filter(|shard| shard.is_leader());
     let is_reading = |shard: &Shard| {
         let last = shard.status().compared;
         last.is_some_and(|last| !last.is_final)
     };
-    if broker.cluster.shards.iter().any(is_reading) || !broker.cluster.migration.is_complete() {
+    if cluster.shards.iter().any(is_reading) || !cluster.migration.is_complete() {
         return;
     }
     if let Some(shard) = led.find(is_due) {
         // If there is no majority, the next poll retries.
         drop(
-            broker
-                .cluster
+            cluster
                 .propose_idempotent(shard.id(), &[Command::Compare])
                 .await,
         );
@@ -225,8 +216,8 @@ async fn start_if_due(broker: &Broker, started: Instant) {
 
 /// Logs and counts the new results of the shards that this node leads. `reported` holds the last
 /// index reported for each shard.
-async fn report_results(cluster: &Cluster, reported: &mut BTreeMap<ShardId, u64>) {
-    let led = cluster
+async fn report_results(queries: &Queries, reported: &mut BTreeMap<ShardId, u64>) {
+    let led = queries
         .broker
         .cluster
         .shards
@@ -241,7 +232,7 @@ async fn report_results(cluster: &Cluster, reported: &mut BTreeMap<ShardId, u64>
     if new.is_empty() {
         return;
     }
-    let nodes = cluster.nodes().await;
+    let nodes = queries.nodes().await;
     for (shard, last) in new {
         let comparison = compare_replicas(&nodes, shard);
         let (index, is_reading) = (comparison.index, comparison.any(&ComparisonResult::Reading));

@@ -19,7 +19,7 @@ pub(super) fn check(state: &AdminState, headers: &HeaderMap) -> Result<(), Probl
     if !is_forwarded(headers) {
         return Ok(());
     }
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     // Until its first lease, a node may lack the cluster's users. Read the policy afterward.
     let knows_users =
         broker.cluster.liveness.lease.is_held() || broker.cluster.liveness.lease.losses() > 0;

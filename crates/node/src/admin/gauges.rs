@@ -72,7 +72,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         sinks::report(&broker.connectors)
             .iter()
             .for_each(count::sinks::backlog);
-        count::sinks::removed(sinks::count_retired(&broker.connectors));
+        count::sinks::removed(sinks::count_retired(&broker.cluster));
         for bridge in bridges::report(&broker.connectors) {
             if let Some(backlog) = bridge.backlog {
                 gauge!(BRIDGE_BACKLOG_MESSAGES, "bridge" => bridge.name).set(real_u64(backlog));

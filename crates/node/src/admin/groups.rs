@@ -18,6 +18,7 @@ use super::{AdminState, cursor, import};
 use crate::api::groups::{Group, GroupChanged, GroupMember, GroupPage, MemberState, NewGroup};
 use crate::base::printable::shortened;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose;
 use crate::jobs::groups::backlog;
 use crate::jobs::session_purge;
@@ -55,7 +56,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<GroupPage> {
-    let (cluster, limit) = (state.cluster()?, limit(params.limit)?);
+    let (cluster, limit) = (state.queries()?, limit(params.limit)?);
     let after: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let nodes = cluster.nodes().await;
     let groups = backlog::stored(&cluster.broker.jobs);
@@ -126,7 +127,7 @@ pub(super) async fn declare(
     _: Params<NoParams>,
     Json(body): Json<NewGroup>,
 ) -> Reply<GroupChanged> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     let (filter, client_id) = parse(&body.filter)?;
     if !broker.config.mqtt.accepts_topic(filter.as_str()) {
         return Err(Problem::bad_request(
@@ -141,7 +142,7 @@ pub(super) async fn declare(
     let dead_letters = dead_letters(&body, &filter, broker)?;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     if !broker.cluster.knows(&client_id) {
-        import::admit(broker, &client_id)?;
+        import::admit(&broker.resources, &client_id)?;
     }
     let declaration = Declaration {
         messages_max: body.max_messages.unwrap_or(u32::MAX),
@@ -154,7 +155,7 @@ pub(super) async fn declare(
         &GroupCommand::Declare(Arc::new(filter), Some(declaration)).into(),
     )
     .await?;
-    import::wait_until_visible(broker, &local, ShardId::ZERO).await?;
+    import::wait_until_visible(&broker.cluster, &local, ShardId::ZERO).await?;
     ok(GroupChanged {
         declared: true,
         dropped: 0,
@@ -166,7 +167,7 @@ pub(super) async fn remove(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<RemoveParams>,
 ) -> Reply<GroupChanged> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     let (filter, client_id) = parse(&params.filter)?;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let absent = || {
@@ -176,7 +177,7 @@ pub(super) async fn remove(
         ))
     };
     let is_declared = |it: &SessionView| it.stored.is_some_and(|it| it.subscriptions > 0);
-    let view = session(broker, &client_id)
+    let view = session(&broker.cluster, &client_id)
         .filter(is_declared)
         .ok_or_else(absent)?;
     let group = Arc::new(filter);
@@ -236,8 +237,8 @@ fn dead_letters(
 }
 
 /// Returns a sentence about each of the first jobs that keep failing.
-pub(super) fn failing_jobs(broker: &Broker) -> Vec<String> {
-    let Some(zero) = broker.cluster.shards.shard(ShardId::ZERO) else {
+pub(super) fn failing_jobs(cluster: &Cluster) -> Vec<String> {
+    let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let failing = zero
@@ -261,11 +262,8 @@ fn reported_members(nodes: &Nodes) -> impl Iterator<Item = &GroupMember> {
         .flat_map(|node| &node.group_members)
 }
 
-fn session(broker: &Broker, client_id: &ClientId) -> Option<SessionView> {
-    let shard = broker
-        .cluster
-        .shards
-        .shard(broker.cluster.shard_of(client_id))?;
+fn session(cluster: &Cluster, client_id: &ClientId) -> Option<SessionView> {
+    let shard = cluster.shards.shard(cluster.shard_of(client_id))?;
     shard.with_machine(|machine| machine.session_view(client_id))
 }
 

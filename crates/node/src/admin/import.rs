@@ -23,11 +23,13 @@ use crate::access::reserved;
 use crate::api::sessions::{self, NewSession, NewSubscription, SessionImported};
 use crate::base::printable::shortened;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose;
 use crate::cluster::settings::Wanted;
 use crate::config::{Direction, QueueStorage};
 use crate::connectors::bridges;
 use crate::delivery::incarnation::LocalIncarnation;
+use crate::resources::Resources;
 use crate::resources::overload::{self, SessionKind};
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other
@@ -44,7 +46,7 @@ pub(super) async fn session(
     _: Params<NoParams>,
     request: Request,
 ) -> Reply<SessionImported> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     let body: NewSession = read_json(request, BODY_BYTES_MAX).await?;
     let client_id = name.client_id()?;
     let is_bridge = body.queue_offset.is_some() && is_bridge_queue(broker, &client_id);
@@ -64,27 +66,23 @@ pub(super) async fn session(
         Some(offset) if !is_next_part(broker, &import, offset)? => false,
         Some(_) | None => {
             import.position = offset;
-            store(broker, &local, import).await?
+            store(&broker.cluster, &local, import).await?
         }
     };
-    wait_until_visible(broker, &local, shard).await?;
+    wait_until_visible(&broker.cluster, &local, shard).await?;
     ok(SessionImported { created })
 }
 
 /// Waits until all nodes route to the subscriptions that were just stored in `shard`.
 pub(super) async fn wait_until_visible(
-    broker: &Broker,
+    cluster: &Cluster,
     local: &LocalIncarnation,
     shard: ShardId,
 ) -> Result<(), Problem> {
     // The response to an entry arrives before the entry counts as seen. After the next entry, it
     // does.
     propose(local, shard, &Command::Barrier).await?;
-    let seen = timeout(
-        VISIBILITY_TIMEOUT,
-        broker.cluster.wait_until_in_force(shard),
-    )
-    .await;
+    let seen = timeout(VISIBILITY_TIMEOUT, cluster.wait_until_in_force(shard)).await;
     seen.map_err(|_elapsed| {
         Problem::unavailable(
             "timed out waiting for all nodes to see the session: retry the request",
@@ -94,11 +92,11 @@ pub(super) async fn wait_until_visible(
 
 /// Proposes the import. Returns false if the session exists, or its queue ends at another position.
 pub(super) async fn store(
-    broker: &Broker,
+    cluster: &Cluster,
     local: &LocalIncarnation,
     import: ImportSession,
 ) -> Result<bool, Problem> {
-    let shard = broker.cluster.shard_of(&import.client_id);
+    let shard = cluster.shard_of(&import.client_id);
     let response = propose(local, shard, &Command::ImportSession(Box::new(import))).await?;
     let is_stored = response == ShardResponse::Done;
     if !is_stored && response != ShardResponse::Refused(Refusal::NotOwner) {
@@ -110,11 +108,8 @@ pub(super) async fn store(
 }
 
 /// Returns a hosted session, and the position of its next delivery.
-fn progress(broker: &Broker, client_id: &ClientId) -> Option<(StoredSession, u64)> {
-    let shard = broker
-        .cluster
-        .shards
-        .shard(broker.cluster.shard_of(client_id))?;
+fn progress(cluster: &Cluster, client_id: &ClientId) -> Option<(StoredSession, u64)> {
+    let shard = cluster.shards.shard(cluster.shard_of(client_id))?;
     shard.with_machine(|machine| {
         Some((
             machine.session_view(client_id)?.stored?,
@@ -126,7 +121,7 @@ fn progress(broker: &Broker, client_id: &ClientId) -> Option<(StoredSession, u64
 /// Returns whether the session is incomplete, which it is until it has subscriptions, and lacks
 /// exactly the messages from `offset` on.
 fn is_next_part(broker: &Broker, import: &ImportSession, offset: u64) -> Result<bool, Problem> {
-    match progress(broker, &import.client_id) {
+    match progress(&broker.cluster, &import.client_id) {
         Some((stored, end)) if stored.subscriptions > 0 || end > offset => Ok(false),
         Some((stored, end)) if end == offset => check_queue(import, Some(stored)).map(|()| true),
         Some(_) | None => Err(Problem::conflict(
@@ -166,10 +161,10 @@ async fn add_backlog(
     import.filters.clear();
     let absent = || Problem::conflict("the bridge has no outgoing topics");
     loop {
-        let (stored, position) = progress(broker, &import.client_id).ok_or_else(absent)?;
+        let (stored, position) = progress(&broker.cluster, &import.client_id).ok_or_else(absent)?;
         check_queue(&import, Some(stored))?;
         import.position = Some(position);
-        if store(broker, local, import.clone()).await? {
+        if store(&broker.cluster, local, import.clone()).await? {
             break;
         }
     }
@@ -250,7 +245,7 @@ fn validate(
             "the client ID exceeds mqtt.max_client_id_length ({max} bytes): raise it to at least {bytes}"
         )));
     }
-    admit(broker, &client_id)?;
+    admit(&broker.resources, &client_id)?;
     let owner = body.user.as_deref().map(Utf8::try_from).transpose();
     let expires_in_s = body.expires_in_s.unwrap_or(u32::MAX);
     let import = ImportSession {
@@ -346,12 +341,12 @@ fn identifier(value: u32) -> Result<SubscriptionIdentifier, Problem> {
 }
 
 /// Checks that the cluster has capacity for the session.
-pub(super) fn admit(broker: &Broker, client_id: &ClientId) -> Result<(), Problem> {
-    if let Some(resource) = broker.resources.shortage(SessionKind::Hosted) {
+pub(super) fn admit(resources: &Resources, client_id: &ClientId) -> Result<(), Problem> {
+    if let Some(resource) = resources.shortage(SessionKind::Hosted) {
         resource.count_rejection(overload::Request::Import);
         return Err(Problem::conflict(resource.advice()));
     }
-    if broker.resources.admit_session(client_id).is_err() {
+    if resources.admit_session(client_id).is_err() {
         return Err(Problem::conflict(
             "the cluster has reached limits.sessions_max: raise the limit",
         ));

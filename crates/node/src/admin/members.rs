@@ -18,7 +18,7 @@ pub(super) async fn add(
     _: Params<NoParams>,
     Json(NewMembers { members }): Json<NewMembers>,
 ) -> Reply<MembersAdded> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let mut peers = Vec::new();
     for member in &members {
         let peer = config::peer(member);
@@ -33,7 +33,7 @@ pub(super) async fn add(
             "members is empty: specify at least one as ID@HOST:PORT",
         ));
     }
-    cluster.broker.membership.add_members(&peers).await?;
+    queries.broker.membership.add_members(&peers).await?;
     tracing::info!(?members, "members added");
     ok(MembersAdded { members })
 }
@@ -45,9 +45,9 @@ pub(super) async fn remove(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<MemberRemoved> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let node = name.node()?;
-    cluster.broker.membership.remove_member(node).await?;
+    queries.broker.membership.remove_member(node).await?;
     tracing::info!(%node, "member removal started");
     ok(MemberRemoved {
         node: node.0,

@@ -25,6 +25,7 @@ use crate::api::messages::{NewMessage, Published};
 use crate::api::problem::ProblemCode;
 use crate::base::clock;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::forwarding::forwarded;
 use crate::cluster::proposal::propose;
 use crate::config::MqttConfig;
@@ -60,8 +61,8 @@ pub(super) async fn publish(
     _: Params<NoParams>,
     request: Request,
 ) -> Reply<Published> {
-    let cluster = state.cluster()?;
-    let broker = &cluster.broker;
+    let queries = state.queries()?;
+    let broker = &queries.broker;
     // Base64 enlarges a payload by a third, and JSON escapes by up to six times.
     let body_bytes_max = limits(&broker.config.mqtt)
         .packet_bytes_max
@@ -226,7 +227,7 @@ async fn forward(
     }
     let is_logged = message.retain && broker.cluster.logs_messages();
     let retained_version = if message.retain && !is_logged {
-        Some(store(broker, local, &publisher, message).await?)
+        Some(store(&broker.cluster, local, &publisher, message).await?)
     } else {
         None
     };
@@ -252,7 +253,7 @@ async fn forward(
         } else {
             sending.send(message, routes, retained_version);
         }
-        sending.settle().await;
+        sending.await_responses().await;
         Ok(())
     };
     let settled = local
@@ -271,7 +272,7 @@ async fn forward(
 }
 
 async fn store(
-    broker: &Broker,
+    cluster: &Cluster,
     local: &LocalIncarnation,
     publisher: &ClientId,
     message: &Message,
@@ -279,15 +280,10 @@ async fn store(
     let command = Command::SetRetained(command::SetRetained {
         client_id: publisher.clone(),
         epoch: None,
-        message: broker.cluster.to_retain(message),
-        limits: broker.cluster.retained_limits(),
+        message: cluster.to_retain(message),
+        limits: cluster.retained_limits(),
     });
-    let response = propose(
-        local,
-        broker.cluster.shard_of_topic(&message.topic),
-        &command,
-    )
-    .await?;
+    let response = propose(local, cluster.shard_of_topic(&message.topic), &command).await?;
     if let ShardResponse::RetainedSet { version } = response {
         return Ok(version);
     }
@@ -436,7 +432,7 @@ impl Sending<'_> {
     }
 
     /// Waits until all destinations have responded.
-    async fn settle(&mut self) {
+    async fn await_responses(&mut self) {
         let mut mail = VecDeque::new();
         while self.awaited > 0 {
             self.mailbox.arrived().await;

@@ -27,6 +27,7 @@ use crate::base::proto::query::{
     TrailRequest, TrailStep, TransferReply, TransferRequest, UndrainReply, UndrainRequest,
 };
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::recent_disconnects;
@@ -34,7 +35,7 @@ use crate::metrics::count::losses;
 use crate::metrics::history;
 use crate::trace::{self, TraceFilter};
 
-pub(crate) use cluster::{Cluster, Connections, NodeStatus, Nodes, Unreachable, unreachable_nodes};
+pub(crate) use cluster::{Connections, NodeStatus, Nodes, Queries, Unreachable, unreachable_nodes};
 
 /// The reason that a leadership transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -77,8 +78,8 @@ impl QueryService {
 }
 
 /// Returns the trace steps that this node has recorded.
-fn steps(broker: &Broker, request: &TrailRequest) -> Vec<TrailStep> {
-    let trail = TraceFilter::find(&broker.cluster.settings(), &request.id);
+fn steps(cluster: &Cluster, request: &TrailRequest) -> Vec<TrailStep> {
+    let trail = TraceFilter::find(&cluster.settings(), &request.id);
     trail.map_or_else(Vec::new, |trail| trace::steps(&trail, &request.messages))
 }
 
@@ -130,7 +131,7 @@ impl Query for QueryService {
             u16::try_from(number).map_err(|_range| Status::invalid_argument(what))
         };
         let (shard, to) = (ShardId(id(shard, "shard")?), NodeId(id(to, "node")?));
-        let refused = transfer(&self.broker, shard, to).await.err();
+        let refused = transfer(&self.broker.cluster, shard, to).await.err();
         Ok(Response::new(TransferReply {
             refused: refused.map(|error| error.to_string()).unwrap_or_default(),
         }))
@@ -146,7 +147,7 @@ impl Query for QueryService {
     async fn trail(&self, request: Request<TrailRequest>) -> Result<Response<TrailReply>, Status> {
         let request = request.into_inner();
         self.admit(&request.cluster)?;
-        let steps = steps(&self.broker, &request);
+        let steps = steps(&self.broker.cluster, &request);
         Ok(Response::new(TrailReply { steps }))
     }
 
@@ -215,19 +216,22 @@ impl Query for QueryService {
     ) -> Result<Response<LoginSourcesReply>, Status> {
         let request = request.into_inner();
         self.admit(&request.cluster)?;
-        Ok(Response::new(login_sources(&self.broker, &request.users)))
+        Ok(Response::new(login_sources(
+            &self.broker.cluster,
+            &request.users,
+        )))
     }
 }
 
 /// Returns the current incarnation if it is the requested one.
-fn local(broker: &Broker, incarnation: Incarnation) -> Option<Arc<LocalIncarnation>> {
-    let local = broker.cluster.dispatch.incarnation();
+fn local(cluster: &Cluster, incarnation: Incarnation) -> Option<Arc<LocalIncarnation>> {
+    let local = cluster.dispatch.incarnation();
     local.filter(|local| local.id.incarnation == incarnation)
 }
 
 /// Describes the requested connections that are open on this node.
 fn connections(broker: &Broker, request: &ConnectionsRequest) -> ConnectionsReply {
-    let Some(local) = local(broker, Incarnation(request.incarnation)) else {
+    let Some(local) = local(&broker.cluster, Incarnation(request.incarnation)) else {
         return ConnectionsReply::default();
     };
     let describe = |id: &u64| connection(&local, ConnectionId(*id), request.subscriptions);
@@ -289,7 +293,8 @@ fn millis_since_1970(time: SystemTime) -> u64 {
 /// Closes a connection on this node; an MQTT 5.0 client receives reason code 0x98. Returns false if
 /// the connection is already closed.
 fn kick(broker: &Broker, incarnation: Incarnation, connection: ConnectionId) -> bool {
-    let mailbox = local(broker, incarnation).and_then(|local| local.registry.mailbox(connection));
+    let mailbox =
+        local(&broker.cluster, incarnation).and_then(|local| local.registry.mailbox(connection));
     let found = mailbox.is_some();
     if let Some(mailbox) = mailbox {
         mailbox.push(Mail::Close(CloseReason::Kicked));
@@ -298,8 +303,8 @@ fn kick(broker: &Broker, incarnation: Incarnation, connection: ConnectionId) -> 
 }
 
 /// Transfers the leadership of a shard that this node leads.
-async fn transfer(broker: &Broker, shard: ShardId, to: NodeId) -> Result<(), TransferFailure> {
-    let replica = broker.cluster.shards.shard(shard);
+async fn transfer(cluster: &Cluster, shard: ShardId, to: NodeId) -> Result<(), TransferFailure> {
+    let replica = cluster.shards.shard(shard);
     let replica = replica.ok_or(TransferFailure::UnknownShard(shard))?;
     Ok(replica.transfer_to(to).await?)
 }

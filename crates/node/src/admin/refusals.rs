@@ -30,7 +30,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<Refusals> {
-    let (cluster, limit) = (state.cluster()?, limit(params.limit)?);
+    let (cluster, limit) = (state.queries()?, limit(params.limit)?);
     let ListParams {
         client,
         user,

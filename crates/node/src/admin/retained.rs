@@ -22,10 +22,11 @@ use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::subscriptions::topic_name;
 use super::{AdminState, cursor};
-use crate::admin::query::Cluster;
+use crate::admin::query::Queries;
 use crate::api::messages::{Cleared, Retained, RetainedMessage, RetainedPage};
 use crate::base::printable::shortened;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose;
 
 /// The maximum number of shard reads per request. A read may find no matching message.
@@ -179,14 +180,14 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<RetainedPage> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let limit = limit(params.limit)?;
     let filter = topic_filter(params.filter.as_deref().unwrap_or("#"))?;
     let position: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let after = position
         .map(|position| topic_name(&position.topic))
         .transpose()?;
-    let mut scan = Scan::new(&cluster.broker, &filter, after.as_ref(), limit);
+    let mut scan = Scan::new(&queries.broker, &filter, after.as_ref(), limit);
     let (mut items, mut size) = (Vec::new(), PageSize::new(limit));
     let mut last = after.clone();
     let next = loop {
@@ -197,7 +198,7 @@ pub(super) async fn list(
             ScanResult::Message((shard, stored)) => {
                 last = Some(stored.message.topic.clone());
                 size.add(&stored.message.topic.as_str());
-                items.push(describe(&cluster.broker, shard, &stored));
+                items.push(describe(&queries.broker.cluster, shard, &stored));
             }
         }
     };
@@ -217,12 +218,12 @@ pub(super) async fn one(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<RetainedMessage> {
-    let cluster = state.cluster()?;
-    let (shard, stored) = find(cluster, &name)?;
+    let queries = state.queries()?;
+    let (shard, stored) = find(queries, &name)?;
     let payload = &stored.message.payload;
     let text = std::str::from_utf8(payload).ok();
     ok(RetainedMessage {
-        summary: describe(&cluster.broker, shard, &stored),
+        summary: describe(&queries.broker.cluster, shard, &stored),
         payload: text.map(str::to_owned),
         payload_base64: text.is_none().then(|| STANDARD.encode(payload)),
         properties: (&stored.message.properties).into(),
@@ -236,9 +237,9 @@ pub(super) async fn clear_one(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<Cleared> {
-    let cluster = state.cluster()?;
-    let (shard, stored) = find(cluster, &name)?;
-    clear(cluster, shard, stored.message.topic.clone()).await?;
+    let queries = state.queries()?;
+    let (shard, stored) = find(queries, &name)?;
+    clear(queries, shard, stored.message.topic.clone()).await?;
     ok(Cleared {
         cleared: 1,
         more: false,
@@ -251,13 +252,13 @@ pub(super) async fn clear_matching(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ClearParams>,
 ) -> Reply<Cleared> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let filter = topic_filter(&params.filter)?;
     let position: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let mut last = position
         .map(|position| topic_name(&position.topic))
         .transpose()?;
-    let mut scan = Scan::new(&cluster.broker, &filter, last.as_ref(), CLEAR_BATCH);
+    let mut scan = Scan::new(&queries.broker, &filter, last.as_ref(), CLEAR_BATCH);
     let (started, mut cleared, mut batch) = (Instant::now(), 0_usize, Vec::new());
     let more = loop {
         let ended = match scan.next() {
@@ -268,7 +269,7 @@ pub(super) async fn clear_matching(
             }
             ScanResult::Message((shard, stored)) => {
                 last = Some(stored.message.topic.clone());
-                batch.push(clear(cluster, shard, stored.message.topic.clone()));
+                batch.push(clear(queries, shard, stored.message.topic.clone()));
                 if batch.len() < CLEAR_BATCH {
                     continue;
                 }
@@ -292,8 +293,8 @@ pub(super) async fn clear_matching(
     })
 }
 
-async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<(), Problem> {
-    let broker = &cluster.broker;
+async fn clear(queries: &Queries, shard: ShardId, topic: TopicName) -> Result<(), Problem> {
+    let broker = &queries.broker;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let publisher = ClientId::new(PUBLISHER)
         .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
@@ -319,7 +320,7 @@ async fn clear(cluster: &Cluster, shard: ShardId, topic: TopicName) -> Result<()
     ))
 }
 
-fn find(cluster: &Cluster, name: &Name) -> Result<Found, Problem> {
+fn find(queries: &Queries, name: &Name) -> Result<Found, Problem> {
     let absent = || {
         Problem::not_found(format!(
             "no retained message on topic {:?}",
@@ -334,8 +335,8 @@ fn find(cluster: &Cluster, name: &Name) -> Result<Found, Problem> {
     };
     let topic = TopicName::try_from(name.0.as_str()).map_err(invalid)?;
     let filter = TopicFilter::try_from(name.0.as_str()).map_err(invalid)?;
-    let shard = cluster.broker.cluster.shard_of_topic(&topic);
-    let replica = cluster
+    let shard = queries.broker.cluster.shard_of_topic(&topic);
+    let replica = queries
         .broker
         .cluster
         .shards
@@ -359,12 +360,8 @@ fn topic_filter(text: &str) -> Result<TopicFilter, Problem> {
     Ok(filter)
 }
 
-fn describe(broker: &Broker, shard: ShardId, stored: &StoredMessage) -> Retained {
-    let now = broker
-        .cluster
-        .shards
-        .shard(shard)
-        .map(|shard| shard.leader_time());
+fn describe(cluster: &Cluster, shard: ShardId, stored: &StoredMessage) -> Retained {
+    let now = cluster.shards.shard(shard).map(|shard| shard.leader_time());
     let message = &stored.message;
     Retained {
         topic: message.topic.as_str().to_owned(),

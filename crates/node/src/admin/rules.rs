@@ -26,7 +26,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Rules> {
-    let access = state.cluster()?.broker.cluster.current_access().await?;
+    let access = state.queries()?.broker.cluster.current_access().await?;
     let (stored, version) = rules::rule_texts(&access.users.settings);
     let stored = stored.ok_or_else(|| {
         Problem::conflict("cannot parse ACL rules written by a newer release: upgrade this node")
@@ -46,7 +46,7 @@ pub(super) async fn replace(
     _: Params<NoParams>,
     request: Request,
 ) -> Reply<RulesReplaced> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     let new = Validated::read(request).await?;
     let warnings = new.warnings(broker.cluster.access()).await?;
     let value = (!new.rules.is_empty()).then_some(&new.value);
@@ -68,15 +68,15 @@ pub(super) async fn preview(
     _: Params<NoParams>,
     request: Request,
 ) -> Reply<RulesPreview> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let new = Validated::read(request).await?;
-    let access = cluster.broker.cluster.current_access().await?;
+    let access = queries.broker.cluster.current_access().await?;
     new.check_version(&access.users.settings)?;
-    let peers = cluster.preview_rules(&new.value).await;
+    let peers = queries.preview_rules(&new.value).await;
     let responded = peers.iter().filter(|(_, part)| part.is_some());
     let scope = Scope::Except(responded.map(|(node, _)| *node).collect());
     let warnings = new.warnings(access).await?;
-    let total = rules_preview::scan(&cluster.broker, new.rules, scope).await;
+    let total = rules_preview::scan(&queries.broker, new.rules, scope).await;
     let mut total = total.map_err(|busy| Problem::unavailable(busy.to_string()))?;
     for (node, part) in peers {
         if let Some(part) = part {

@@ -16,7 +16,7 @@ use super::request::{Name, NoParams, Params, limit};
 use super::response::{Reply, ok};
 use super::retained::qos_number;
 use super::{AdminState, cursor, tail};
-use crate::admin::query::Cluster;
+use crate::admin::query::Queries;
 use crate::api::problem::ProblemCode;
 use crate::api::sessions::{
     Delivery, DeliveryState, InFlightPage, QueuePage, QueuePurged, Session, SessionDetails,
@@ -74,9 +74,9 @@ pub(super) async fn one(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<SessionDetails> {
-    let cluster = state.cluster()?;
-    let (shard, view) = find(cluster, &name)?;
-    let connections = cluster.connections(view.holder, false).await;
+    let queries = state.queries()?;
+    let (shard, view) = find(queries, &name)?;
+    let connections = queries.connections(view.holder, false).await;
     let connection = connections.found.values().next();
     ok(SessionDetails {
         client_id: view.client_id.as_str().to_owned(),
@@ -96,7 +96,7 @@ pub(super) async fn queue(
     name: Name,
     Params(params): Params<PageParams>,
 ) -> Reply<QueuePage> {
-    let page = deliveries(state.cluster()?, &name, &params, Listing::Queued)
+    let page = deliveries(state.queries()?, &name, &params, Listing::Queued)
         .await?
         .shown_to(&caller);
     ok(QueuePage {
@@ -113,7 +113,7 @@ pub(super) async fn in_flight(
     name: Name,
     Params(params): Params<PageParams>,
 ) -> Reply<InFlightPage> {
-    let page = deliveries(state.cluster()?, &name, &params, Listing::InFlight)
+    let page = deliveries(state.queries()?, &name, &params, Listing::InFlight)
         .await?
         .shown_to(&caller);
     ok(InFlightPage {
@@ -124,20 +124,20 @@ pub(super) async fn in_flight(
 }
 
 async fn deliveries(
-    cluster: &Cluster,
+    queries: &Queries,
     name: &Name,
     params: &PageParams,
     listing: Listing,
 ) -> Result<Deliveries, Problem> {
     let limit = limit(params.limit)?;
     let start: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
-    let (shard, view) = find(cluster, name)?;
+    let (shard, view) = find(queries, name)?;
     if view.stored.is_none() {
         // The messages of a transient session exist only in the memory of its node.
         return Ok(Deliveries::default());
     }
     let from = start.map_or(0, |start| start.position);
-    let broker = Arc::clone(&cluster.broker);
+    let broker = Arc::clone(&queries.broker);
     let client_id = view.client_id;
     // Message contents may have to be read from disk.
     let read = tokio::task::spawn_blocking(move || {
@@ -242,15 +242,15 @@ pub(super) async fn purge_queue(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<QueuePurged> {
-    let cluster = state.cluster()?;
-    let broker = &cluster.broker;
+    let queries = state.queries()?;
+    let broker = &queries.broker;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let (
         shard,
         SessionView {
             client_id, stored, ..
         },
-    ) = find(cluster, &name)?;
+    ) = find(queries, &name)?;
     if stored.is_none() {
         return Err(Problem::conflict(
             "the client has a clean session, whose messages are not stored: disconnect it instead",
@@ -297,12 +297,12 @@ pub(super) async fn purge(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<SessionEnded> {
-    let cluster = state.cluster()?;
-    let (_, view) = find(cluster, &name)?;
+    let queries = state.queries()?;
+    let (_, view) = find(queries, &name)?;
     if let Some(holder) = view.holder {
-        close(cluster, &view, holder).await?;
+        close(queries, &view, holder).await?;
     }
-    let broker = &cluster.broker;
+    let broker = &queries.broker;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     session_purge::purge(&broker.jobs, &local, &view).await?;
     ok(SessionEnded { ended: true })

@@ -19,6 +19,7 @@ use crate::api::sinks::{Sink, Sinks, Skipped};
 use crate::broker::Broker;
 use crate::cluster::proposal::propose;
 use crate::config::{SinkConfig, SinkTarget};
+use crate::connectors::Connectors;
 use crate::connectors::sinks::queue::Queue;
 use crate::connectors::sinks::{dead_letter, report_unconfigured};
 use crate::delivery::stamp::Stamp;
@@ -33,10 +34,10 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     _: Params<NoParams>,
 ) -> Reply<Sinks> {
-    let cluster = state.cluster()?;
-    let nodes = cluster.nodes().await;
+    let queries = state.queries()?;
+    let nodes = queries.nodes().await;
     ok(Sinks {
-        sinks: merge(&cluster.broker, &nodes),
+        sinks: merge(&queries.broker.connectors, &nodes),
         incomplete: unreachable_nodes(&nodes),
     })
 }
@@ -47,8 +48,8 @@ pub(super) async fn skip(
     Name(name): Name,
     _: Params<NoParams>,
 ) -> Reply<Skipped> {
-    let cluster = state.cluster()?;
-    let broker = &cluster.broker;
+    let queries = state.queries()?;
+    let broker = &queries.broker;
     let sink = broker.config.sinks.iter().find(|sink| sink.name == name);
     let (Some(sink), Some(queue)) = (sink, Queue::of(&broker.cluster, &name)) else {
         return Err(Problem::not_found("this node has no sink with that name"));
@@ -57,7 +58,10 @@ pub(super) async fn skip(
     propose(&local, queue.shard.id(), &Command::Barrier).await?;
     let (position, message) = first_message(&queue)?;
     let is_failing = |it: &Sink| it.name == name && it.failing_position == Some(position);
-    if !merge(broker, &cluster.nodes().await).iter().any(is_failing) {
+    if !merge(&broker.connectors, &queries.nodes().await)
+        .iter()
+        .any(is_failing)
+    {
         return Err(Problem::conflict(
             "the first message has not failed in a batch of its own, so it may not be the cause: if the sink is stalled, wait for its batches to shrink and retry",
         ));
@@ -132,7 +136,7 @@ async fn publish_dead_letter(
 /// Returns the name, node and sentence of each alert about a sink.
 pub(super) fn alerts(broker: &Broker, nodes: &Nodes) -> Vec<(AlertName, Option<u16>, String)> {
     let mut alerts = Vec::new();
-    for sink in merge(broker, nodes) {
+    for sink in merge(&broker.connectors, nodes) {
         let found = alerts_of(&sink).into_iter();
         alerts.extend(found.map(|(name, detail)| (name, sink.node, detail)));
     }
@@ -179,7 +183,7 @@ fn alerts_of(sink: &Sink) -> Vec<(AlertName, String)> {
 
 /// Takes the state from the node that runs a sink, and adds up the counters of all nodes. Also lists the
 /// queues whose sinks no node has reported.
-fn merge(broker: &Broker, nodes: &Nodes) -> Vec<Sink> {
+fn merge(connectors: &Connectors, nodes: &Nodes) -> Vec<Sink> {
     let rank = |sink: &Sink| (sink.state == BridgeState::Connected, sink.node.is_some());
     let mut merged: BTreeMap<String, Sink> = BTreeMap::new();
     for sink in nodes
@@ -204,7 +208,7 @@ fn merge(broker: &Broker, nodes: &Nodes) -> Vec<Sink> {
             .and_modify(add)
             .or_insert_with(|| sink.clone());
     }
-    for mut sink in report_unconfigured(&broker.connectors) {
+    for mut sink in report_unconfigured(connectors) {
         sink.is_removed = true;
         merged.entry(sink.name.clone()).or_insert(sink);
     }

@@ -17,7 +17,7 @@ use super::problem::Problem;
 use super::request::{Name, Params, limit};
 use super::response::{Reply, ok};
 use super::retained::qos_number;
-use crate::admin::query::{Cluster, Connections};
+use crate::admin::query::{Connections, Queries};
 use crate::api::sessions::{Subscription, SubscriptionPage};
 use crate::base::pattern::matches_pattern;
 use crate::base::proto::query;
@@ -122,7 +122,7 @@ pub(super) async fn list(
         client: params.client,
     };
     let limit = limit(params.limit)?;
-    page(state.cluster()?, &selector, limit, params.cursor.as_deref()).await
+    page(state.queries()?, &selector, limit, params.cursor.as_deref()).await
 }
 
 /// Handles `GET /topics/match`: lists the subscriptions that match a topic.
@@ -135,7 +135,7 @@ pub(super) async fn matching(
         client: None,
     };
     let limit = limit(params.limit)?;
-    page(state.cluster()?, &selector, limit, params.cursor.as_deref()).await
+    page(state.queries()?, &selector, limit, params.cursor.as_deref()).await
 }
 
 pub(super) fn topic_name(text: &str) -> Result<TopicName, Problem> {
@@ -149,14 +149,14 @@ pub(super) async fn of_session(
     name: Name,
     Params(params): Params<SessionParams>,
 ) -> Reply<SubscriptionPage> {
-    let cluster = state.cluster()?;
+    let queries = state.queries()?;
     let first: String = cursor::decode(params.cursor.as_deref())?.unwrap_or_default();
-    let (shard, view) = find(cluster, &name)?;
-    let shard = cluster.broker.cluster.shards.shard(shard);
+    let (shard, view) = find(queries, &name)?;
+    let shard = queries.broker.cluster.shards.shard(shard);
     let stored = shard
         .and_then(|shard| shard.with_machine(|machine| machine.subscriptions_of(&view.client_id)));
     let transient = view.holder.filter(|_| stored.is_none());
-    let connections = cluster.connections(transient, true).await;
+    let connections = queries.connections(transient, true).await;
     let view = SubscriberView {
         client_id: view.client_id,
         holder: view.holder,
@@ -181,7 +181,7 @@ fn read_shard(machine: &Machine, after: Option<&ClientId>, max: usize) -> Vec<Su
 
 /// Returns one page, ordered by client ID and then by filter.
 async fn page(
-    cluster: &Cluster,
+    queries: &Queries,
     selector: &Selector,
     limit: usize,
     cursor: Option<&str>,
@@ -191,7 +191,7 @@ async fn page(
     let mut after = client_id(position.after.clone())?;
     let client_id: fn(&SubscriberView) -> &ClientId = |view| &view.client_id;
     let mut scan = Scan::new(
-        &cluster.broker,
+        &queries.broker,
         read_shard,
         client_id,
         after.as_ref(),
@@ -221,7 +221,7 @@ async fn page(
             break;
         };
         gathered.retain(|view| selector.client(&view.client_id));
-        if !page.add(cluster, selector, after, gathered).await {
+        if !page.add(queries, selector, after, gathered).await {
             break;
         }
         after = Some(last);
@@ -255,7 +255,7 @@ impl Page {
     /// if the page is full.
     async fn add(
         &mut self,
-        cluster: &Cluster,
+        queries: &Queries,
         selector: &Selector,
         mut after: Option<ClientId>,
         views: Vec<SubscriberView>,
@@ -264,7 +264,7 @@ impl Page {
             .iter()
             .filter(|view| view.stored.is_none())
             .filter_map(|view| view.holder);
-        let connections = cluster.connections(transient, true).await;
+        let connections = queries.connections(transient, true).await;
         self.incomplete.incomplete.extend(&connections.incomplete);
         for view in views {
             let listed = self.last_listed(&view.client_id);

@@ -22,6 +22,7 @@ use crate::access::reserved;
 use crate::base::proto::StatisticsReply;
 use crate::base::{clock, version};
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::statistics::{self, Stored};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::registry::{LiveMessage, Source};
@@ -62,7 +63,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         let total = sum(&nodes);
         loads.add(clock::now(), &total);
         let mut texts = Texts::new();
-        describe(&broker, &nodes, &mut texts);
+        describe(&broker.cluster, &nodes, &mut texts);
         loads.describe(&mut texts);
         let has_changed =
             |topic: &str, text: &str| published.get(topic).is_none_or(|last| last != text);
@@ -151,14 +152,14 @@ fn sum(nodes: &BTreeMap<NodeId, StatisticsReply>) -> StatisticsReply {
     sum
 }
 
-fn describe(broker: &Broker, nodes: &BTreeMap<NodeId, StatisticsReply>, texts: &mut Texts) {
+fn describe(cluster: &Cluster, nodes: &BTreeMap<NodeId, StatisticsReply>, texts: &mut Texts) {
     let Stored {
         sessions,
         disconnected,
         subscriptions,
         retained,
         leaderless,
-    } = statistics::stored(&broker.cluster);
+    } = statistics::stored(cluster);
     let sum = sum(nodes);
     let mut add = |topic: String, text: String| {
         texts.insert(format!("{PREFIX}{topic}"), text);
@@ -186,14 +187,14 @@ fn describe(broker: &Broker, nodes: &BTreeMap<NodeId, StatisticsReply>, texts: &
     }
     add(
         "cluster/name".to_owned(),
-        broker.config.cluster.name.clone(),
+        cluster.config.cluster.name.clone(),
     );
     add("cluster/nodes".to_owned(), nodes.len().to_string());
     add(
         "cluster/leaderless_shards".to_owned(),
         leaderless.to_string(),
     );
-    for member in broker.cluster.members().members.keys() {
+    for member in cluster.members().members.keys() {
         let up = u8::from(nodes.contains_key(member));
         add(format!("node/{member}/up"), up.to_string());
     }
@@ -248,7 +249,7 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
     for (shard, messages) in by_shard {
         let commands: Vec<Command> = messages
             .iter()
-            .map(|(_, _, message)| store_command(broker, &client_id, message.clone()))
+            .map(|(_, _, message)| store_command(&broker.cluster, &client_id, message.clone()))
             .collect();
         let responses = match broker.cluster.propose_idempotent(shard, &commands).await {
             Ok(responses) => responses,
@@ -260,7 +261,7 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
         for ((name, text, mut message), response) in messages.into_iter().zip(responses.iter()) {
             if let Response::RetainedSet { version } = response {
                 broker.cluster.stamp(&mut message, &client_id, || None);
-                forward(broker, local, &client_id, &message, *version);
+                forward(&broker.cluster, local, &client_id, &message, *version);
                 stored.push((name, text));
             } else if matches!(response, Response::Published { .. }) {
                 stored.push((name, text));
@@ -271,20 +272,20 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
 }
 
 /// Returns the command that stores a message and, from cluster version 9 on, also delivers it.
-fn store_command(broker: &Broker, client_id: &ClientId, mut message: Message) -> Command {
+fn store_command(cluster: &Cluster, client_id: &ClientId, mut message: Message) -> Command {
     let client_id = client_id.clone();
-    if !broker.cluster.logs_messages() {
+    if !cluster.logs_messages() {
         return Command::SetRetained(command::SetRetained {
             client_id,
             epoch: None,
             message,
-            limits: broker.cluster.retained_limits(),
+            limits: cluster.retained_limits(),
         });
     }
-    broker.cluster.stamp(&mut message, &client_id, || None);
+    cluster.stamp(&mut message, &client_id, || None);
     let logging = command::Logging {
         expiry_max_s: None,
-        ..broker.cluster.logging(&message.topic)
+        ..cluster.logging(&message.topic)
     };
     Command::Publish(command::Publish {
         client_id,
@@ -297,7 +298,7 @@ fn store_command(broker: &Broker, client_id: &ClientId, mut message: Message) ->
 
 /// Forwards a message that `SetRetained` has stored to the connected sessions on all nodes.
 fn forward(
-    broker: &Broker,
+    cluster: &Cluster,
     local: &LocalIncarnation,
     publisher: &ClientId,
     message: &Message,
@@ -305,7 +306,7 @@ fn forward(
 ) {
     let routes = local.routes.route(publisher, message);
     for node in routes.nodes {
-        if node == broker.cluster.node {
+        if node == cluster.node {
             let live_message = LiveMessage {
                 message,
                 expires_at: None,

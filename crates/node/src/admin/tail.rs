@@ -34,7 +34,7 @@ pub(super) async fn tail(
     _: Params<NoParams>,
     Json(NewTail { filter: text }): Json<NewTail>,
 ) -> Result<Response, Problem> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     let filter = TopicFilter::try_from(text.as_str())
         .map_err(|error| Problem::bad_request(format!("invalid filter {text:?}: {error}")))?;
     if filter.is_shared() {

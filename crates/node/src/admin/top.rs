@@ -39,7 +39,7 @@ pub(super) async fn top(
         limit: wanted,
     }): Params<TopParams>,
 ) -> Reply<Top> {
-    let (cluster, limit) = (state.cluster()?, limit(wanted.or(Some(LIMIT_DEFAULT)))?);
+    let (cluster, limit) = (state.queries()?, limit(wanted.or(Some(LIMIT_DEFAULT)))?);
     let broker = Arc::clone(&cluster.broker);
     let stored = tokio::task::spawn_blocking(move || stored_consumers(&broker, sort, limit));
     let (reports, incomplete) = cluster.activity(&Question::Top { sort, limit }).await;

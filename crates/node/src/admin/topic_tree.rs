@@ -16,6 +16,7 @@ use super::response::{Reply, ok};
 use super::{AdminState, cursor};
 use crate::api::activity::{TopicBranch, TopicPage};
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 
 /// Counting retained messages stops after this time.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(250);
@@ -45,7 +46,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<TopicPage> {
-    let (cluster, limit) = (state.cluster()?, limit(params.limit)?);
+    let (cluster, limit) = (state.queries()?, limit(params.limit)?);
     let prefix = params.parent.map(|parent| parent + "/").unwrap_or_default();
     let filter = TopicFilter::try_from(format!("{prefix}#").as_str()).ok();
     let filter = filter.filter(|_| !prefix.contains('+')).ok_or_else(|| {
@@ -64,7 +65,10 @@ pub(super) async fn list(
     let counted = tokio::task::spawn_blocking(move || {
         let mut count = |topic: &TopicName| branches.change(topic.as_str(), |it| it.retained += 1);
         let filters: Vec<TopicFilter> = system.into_iter().chain([filter]).collect();
-        (visit_retained(&broker, &filters, &mut count), branches)
+        (
+            visit_retained(&broker.cluster, &filters, &mut count),
+            branches,
+        )
     });
     let (reports, incomplete) = cluster.activity(&Question::Topics { prefix }).await;
     let (is_exact, mut branches) = counted.await.map_err(|_stopping| Problem::internal())?;
@@ -85,7 +89,7 @@ pub(super) async fn list(
 pub(super) fn system_messages(broker: &Broker) -> u64 {
     let mut count = 0;
     visit_retained(
-        broker,
+        &broker.cluster,
         TopicFilter::try_from(SYSTEM_FILTER).ok().as_slice(),
         &mut |_| count += 1,
     );
@@ -94,14 +98,14 @@ pub(super) fn system_messages(broker: &Broker) -> u64 {
 
 /// Returns whether all matching topics were visited in time. No shard is locked for long.
 fn visit_retained(
-    broker: &Broker,
+    cluster: &Cluster,
     filters: &[TopicFilter],
     visit: &mut dyn FnMut(&TopicName),
 ) -> bool {
     let started = Instant::now();
     for (filter, shard) in filters
         .iter()
-        .flat_map(|it| broker.cluster.shards.iter().map(move |shard| (it, shard)))
+        .flat_map(|it| cluster.shards.iter().map(move |shard| (it, shard)))
     {
         let mut after = None;
         loop {

@@ -31,7 +31,7 @@ pub(super) async fn start(
     _: Params<NoParams>,
     Json(body): Json<NewTrace>,
 ) -> Reply<TraceStarted> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     if body.client.is_some() == body.topic.is_some() {
         return Err(Problem::bad_request(
             "specify exactly one of client and topic",
@@ -78,7 +78,7 @@ pub(super) async fn stop(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<TraceStopped> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     find(&broker.cluster.settings(), &name)?;
     let stop = |_: &Settings| Ok(Wanted::from([(TraceFilter::setting(&name.0), None)]));
     broker.cluster.change_settings(stop).await?;
@@ -91,13 +91,13 @@ pub(super) async fn show(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<trace::Trace> {
-    let cluster = state.cluster()?;
-    let trail = find(&cluster.broker.cluster.settings(), &name)?;
-    let mut found = cluster.steps(&name.0, Vec::new()).await;
+    let queries = state.queries()?;
+    let trail = find(&queries.broker.cluster.settings(), &name)?;
+    let mut found = queries.steps(&name.0, Vec::new()).await;
     if trail.client.is_some() {
         // Also collect the steps of these messages that involve other clients.
         let messages = latest_messages(found.steps.iter().map(|(_, step)| step));
-        found = cluster.steps(&name.0, messages).await;
+        found = queries.steps(&name.0, messages).await;
     }
     found.steps.sort_by_key(|(_, step)| step.at_us);
     let steps = found.steps.into_iter();

@@ -16,10 +16,10 @@ pub(super) async fn finalize(
     _: Params<NoParams>,
     Json(body): Json<FinalizeRequest>,
 ) -> Reply<UpgradeStatus> {
-    let broker = &state.cluster()?.broker;
+    let broker = &state.queries()?.broker;
     broker.membership.finalize_upgrade(body.force).await?;
     ok(UpgradeStatus {
-        version: upgrade::version(&broker.membership).report(),
+        version: upgrade::version(&broker.cluster).report(),
         cluster_id: broker
             .membership
             .history()

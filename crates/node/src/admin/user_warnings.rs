@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use raft_store::NodeId;
 
-use super::query::Cluster;
+use super::query::Queries;
 use crate::api::users::UserWarning;
 use crate::base::proto::query::LoginSourcesReply;
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 
 /// A reason why a user may log in other than as the cluster's settings specify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,8 +31,8 @@ pub(super) enum Change {
 }
 
 /// Reports how `users` can log in on this node, apart from the cluster's settings.
-pub(super) fn login_sources(broker: &Broker, users: &[String]) -> LoginSourcesReply {
-    let policy = broker.cluster.access();
+pub(super) fn login_sources(cluster: &Cluster, users: &[String]) -> LoginSourcesReply {
+    let policy = cluster.access();
     let first = |has: &dyn Fn(&str) -> bool| users.iter().find(|user| has(user)).cloned();
     LoginSourcesReply {
         in_password_file: first(&|user| policy.users.is_in_file(user)),
@@ -46,13 +46,13 @@ pub(super) fn login_sources(broker: &Broker, users: &[String]) -> LoginSourcesRe
 
 /// Queries all nodes, and returns the warnings about a change that is in effect.
 pub(super) async fn collect(
-    cluster: &Cluster,
+    queries: &Queries,
     users: Vec<String>,
     change: Change,
 ) -> Vec<UserWarning> {
     let any = users.first().cloned().unwrap_or_default();
     let mut found: BTreeMap<Source, (String, Vec<NodeId>)> = BTreeMap::new();
-    for (node, reply) in cluster.login_sources(users).await {
+    for (node, reply) in queries.login_sources(users).await {
         let sources = match reply {
             Some(reply) => sources(reply, &any),
             None => vec![(Source::Unknown, any.clone())],

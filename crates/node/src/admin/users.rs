@@ -20,7 +20,8 @@ use crate::access::users::{ClusterUser, NAME_BYTES_MAX};
 use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UsersAdded,
 };
-use crate::broker::Broker;
+use crate::authentication::Authentication;
+use crate::cluster::Cluster;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 
@@ -63,7 +64,7 @@ pub(super) async fn list(
     State(state): State<Arc<AdminState>>,
     Params(params): Params<ListParams>,
 ) -> Reply<UserPage> {
-    let access = state.cluster()?.broker.cluster.current_access().await?;
+    let access = state.queries()?.broker.cluster.current_access().await?;
     let limit = limit(params.limit)?;
     let start: Option<Cursor> = cursor::decode(params.cursor.as_deref())?;
     let first = start.map(|start| start.first).unwrap_or_default();
@@ -88,8 +89,8 @@ pub(super) async fn add(
     _: Params<NoParams>,
     request: Request,
 ) -> Reply<UsersAdded> {
-    let cluster = state.cluster()?;
-    let broker = &cluster.broker;
+    let queries = state.queries()?;
+    let broker = &queries.broker;
     let body: NewUsers = read_json(request, USERS_BYTES_MAX).await?;
     let with_password = |user: &&NewUser| user.password.is_some();
     if body.users.iter().filter(with_password).count() > PASSWORDS_MAX {
@@ -107,11 +108,13 @@ pub(super) async fn add(
             hash: user.hash,
             generate: user.generate,
         };
-        let NewHash { hash, secret } = hash_to_store(broker, password).await?.ok_or_else(|| {
-            Problem::bad_request(format!(
-                "user {name:?} has neither a password nor a hash: specify one, or set generate"
-            ))
-        })?;
+        let NewHash { hash, secret } = hash_to_store(&broker.authentication, password)
+            .await?
+            .ok_or_else(|| {
+                Problem::bad_request(format!(
+                    "user {name:?} has neither a password nor a hash: specify one, or set generate"
+                ))
+            })?;
         secrets.extend(secret.map(|secret| (name.clone(), secret)));
         if added.contains_key(&name) {
             return Err(Problem::bad_request(format!(
@@ -147,7 +150,7 @@ pub(super) async fn add(
     ok(UsersAdded {
         added: added.len(),
         secrets,
-        warnings: user_warnings::collect(cluster, added.into_keys().collect(), Change::Set).await,
+        warnings: user_warnings::collect(queries, added.into_keys().collect(), Change::Set).await,
     })
 }
 
@@ -158,14 +161,14 @@ pub(super) async fn change(
     _: Params<NoParams>,
     Json(body): Json<UserChange>,
 ) -> Reply<UserChanged> {
-    let cluster = state.cluster()?;
-    let broker = &cluster.broker;
+    let queries = state.queries()?;
+    let broker = &queries.broker;
     let password = NewPassword {
         password: body.password,
         hash: body.hash,
         generate: body.generate,
     };
-    let (hash, secret) = match hash_to_store(broker, password).await? {
+    let (hash, secret) = match hash_to_store(&broker.authentication, password).await? {
         Some(NewHash { hash, secret }) => (Some(hash), secret),
         None => (None, None),
     };
@@ -174,9 +177,11 @@ pub(super) async fn change(
             "nothing to change: specify password, hash, generate or groups",
         ));
     }
-    let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(broker, &name))?;
+    let setting =
+        ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(&broker.cluster, &name))?;
     let change = |settings: &Settings| {
-        let mut user = find(settings, &name.0)?.ok_or_else(|| unknown_user(broker, &name))?;
+        let mut user =
+            find(settings, &name.0)?.ok_or_else(|| unknown_user(&broker.cluster, &name))?;
         if let Some(hash) = &hash {
             user.hash.clone_from(hash);
         }
@@ -186,7 +191,7 @@ pub(super) async fn change(
         Ok(Wanted::from([(setting.clone(), Some(user.encode()))]))
     };
     broker.cluster.change_settings(change).await?;
-    let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Set).await;
+    let warnings = user_warnings::collect(queries, vec![name.0.clone()], Change::Set).await;
     ok(UserChanged {
         name: name.0,
         secret,
@@ -200,27 +205,28 @@ pub(super) async fn remove(
     name: Name,
     _: Params<NoParams>,
 ) -> Reply<UserRemoved> {
-    let cluster = state.cluster()?;
-    let broker = &cluster.broker;
+    let queries = state.queries()?;
+    let broker = &queries.broker;
     let remove = |settings: &Settings| {
-        let setting = ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(broker, &name))?;
+        let setting =
+            ClusterUser::setting(&name.0).ok_or_else(|| unknown_user(&broker.cluster, &name))?;
         if settings.contains_key(&setting) {
             Ok(Wanted::from([(setting, None)]))
         } else {
-            Err(unknown_user(broker, &name))
+            Err(unknown_user(&broker.cluster, &name))
         }
     };
     broker.cluster.change_settings(remove).await?;
-    let warnings = user_warnings::collect(cluster, vec![name.0.clone()], Change::Removed).await;
+    let warnings = user_warnings::collect(queries, vec![name.0.clone()], Change::Removed).await;
     ok(UserRemoved {
         removed: name.0,
         warnings,
     })
 }
 
-fn unknown_user(broker: &Broker, name: &Name) -> ChangeError {
+fn unknown_user(cluster: &Cluster, name: &Name) -> ChangeError {
     let name = name.0.clone();
-    if broker.cluster.access().users.is_in_file(&name) {
+    if cluster.access().users.is_in_file(&name) {
         ChangeError::UserOnlyInFile { name }
     } else {
         ChangeError::UnknownUser { name }
@@ -249,7 +255,10 @@ fn setting_of(name: &str) -> Result<Utf8, Problem> {
 }
 
 /// Hashes a password, validates a hash or generates a secret. Returns `None` if none is specified.
-async fn hash_to_store(broker: &Broker, new: NewPassword) -> Result<Option<NewHash>, Problem> {
+async fn hash_to_store(
+    authentication: &Authentication,
+    new: NewPassword,
+) -> Result<Option<NewHash>, Problem> {
     if new.generate {
         if new.password.is_some() || new.hash.is_some() {
             return Err(Problem::bad_request(
@@ -272,8 +281,7 @@ async fn hash_to_store(broker: &Broker, new: NewPassword) -> Result<Option<NewHa
         (Some(password), None) if password.is_empty() => {
             Err(Problem::bad_request("password must not be empty"))
         }
-        (Some(password), None) => broker
-            .authentication
+        (Some(password), None) => authentication
             .hash_password(password)
             .await
             .ok_or_else(|| Problem::unavailable("failed to hash the password: retry the request")),

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::access::jwt::provider::{self, FetchError, Provider, SETTING_PREFIX};
 use crate::access::jwt::removals::Removals;
 use crate::authentication::Authentication;
+use crate::cluster::Cluster;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::settings::Wanted;
 use crate::metrics::count;
@@ -90,7 +91,13 @@ pub(crate) async fn run(authentication: Arc<Authentication>) {
             if name != url_setting {
                 (url_setting, removals) = (name, Removals::default());
             }
-            let result = refresh(&authentication, provider, &url_setting, &mut removals).await;
+            let result = refresh(
+                &authentication.cluster,
+                provider,
+                &url_setting,
+                &mut removals,
+            )
+            .await;
             has_failed = result.is_err();
             count::key_refresh(!has_failed);
             let limit = match result {
@@ -117,13 +124,13 @@ pub(crate) async fn run(authentication: Arc<Authentication>) {
 /// Updates the setting `name`. Returns the delay of the next refresh, if one is needed to confirm or
 /// complete a change.
 async fn refresh(
-    authentication: &Authentication,
+    cluster: &Cluster,
     provider: &Arc<Provider>,
     name: &Utf8,
     removals: &mut Removals,
 ) -> Result<Option<Duration>, RefreshError> {
-    authentication.cluster.wait_until_serving().await;
-    let before = authentication.cluster.settings().get(name).cloned();
+    cluster.wait_until_serving().await;
+    let before = cluster.settings().get(name).cloned();
     let client = Arc::clone(provider);
     let published = spawn_blocking(move || client.fetch()).await??;
     let now = Instant::now().into_std();
@@ -142,9 +149,9 @@ async fn refresh(
         }
         Ok(replace(settings, name, &keys))
     };
-    authentication.cluster.change_settings(change).await?;
+    cluster.change_settings(change).await?;
     tracing::info!("the keys from auth.jwt.jwks_url have changed");
-    let settings = authentication.cluster.settings();
+    let settings = cluster.settings();
     if settings.get(name).is_some_and(|it| it.value != keys) {
         // The keys of the other node may include one that this node has to remove.
         return Ok(Some(REQUEST_INTERVAL));

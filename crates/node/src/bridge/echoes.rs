@@ -9,6 +9,7 @@ use super::forwarder::{Forwarder, Output};
 use super::lifetime::Lifetime;
 use super::marks::Marks;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 
 /// How long an echo waits, so that the messages that preceded it are stored.
 const ECHO_DELAY: Duration = Duration::from_secs(1);
@@ -103,7 +104,7 @@ impl Echoes {
             echo.dup
                 || self.corrections.contains(topic)
                 || forwarder.queue().topics().any(|it| it == topic)
-                || self.has_crossed(broker, topic, &echo) != Some(false)
+                || self.has_crossed(&broker.cluster, topic, &echo) != Some(false)
         };
         if !acknowledgement.is_empty() && echo.topic.as_ref().is_some_and(may_have_crossed) {
             return self.insert(echo, acknowledgement);
@@ -177,7 +178,7 @@ impl Echoes {
     /// Returns the correction of a topic, at most once for each echo.
     fn correct(&mut self, broker: &Broker, topic: &TopicName) -> Option<Publish> {
         let pending = self.pending.get(topic).filter(|it| !it.is_corrected)?;
-        if !self.has_crossed(broker, topic, &pending.echo)? {
+        if !self.has_crossed(&broker.cluster, topic, &pending.echo)? {
             return None;
         }
         let pending = self.pending.get_mut(topic)?;
@@ -195,11 +196,8 @@ impl Echoes {
     }
 
     /// Returns `None` if the retained message cannot be read.
-    fn has_crossed(&self, broker: &Broker, topic: &TopicName, echo: &Publish) -> Option<bool> {
-        let shard = broker
-            .cluster
-            .shards
-            .shard(broker.cluster.shard_of_topic(topic))?;
+    fn has_crossed(&self, cluster: &Cluster, topic: &TopicName, echo: &Publish) -> Option<bool> {
+        let shard = cluster.shards.shard(cluster.shard_of_topic(topic))?;
         let filter = TopicFilter::try_from(topic.as_str()).ok()?;
         Some(
             match shard.retained(&filter, None, 1, u64::MAX)?.messages.first() {

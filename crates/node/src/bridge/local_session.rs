@@ -19,10 +19,11 @@ use super::error::BridgeError;
 use super::subscriber::packet_ids;
 use super::{BridgeTask, POLL_INTERVAL, mapping};
 use crate::access::reserved;
-use crate::admin::query::Cluster;
+use crate::admin::query::Queries;
 use crate::api::bridges::Bridge;
 use crate::base::ticks;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
 use crate::connectors::bridges;
@@ -40,15 +41,15 @@ const SESSIONS_MAX: usize = 1_000;
 /// Gives `mqtt.session_expiry_max` to the session of a bridge once every member has reported that it lacks
 /// the bridge. A node that runs the bridge later reverses this. Never returns.
 pub(crate) async fn expire_removed(broker: Arc<Broker>) {
-    let cluster = Cluster::new(Arc::clone(&broker));
+    let queries = Queries::new(Arc::clone(&broker));
     loop {
         ticks::pause(REMOVED_INTERVAL).await;
-        for (name, client_id) in removed_sessions(&broker) {
+        for (name, client_id) in removed_sessions(&broker.cluster) {
             let uses_session = |bridge: &Bridge| {
                 client_id.as_str()
                     == format!("{}/{}/{}", reserved::BRIDGE, bridge.name, bridge.direction)
             };
-            if cluster
+            if queries
                 .may_any_node(|node| node.bridges.iter().any(uses_session))
                 .await
             {
@@ -68,24 +69,23 @@ pub(crate) async fn expire_removed(broker: Arc<Broker>) {
 }
 
 /// Returns the bridge name and client ID of each session that [`expire_removed`] has yet to change.
-fn removed_sessions(broker: &Broker) -> Vec<(String, ClientId)> {
+fn removed_sessions(cluster: &Cluster) -> Vec<(String, ClientId)> {
     let prefix = format!("{}/", reserved::BRIDGE);
     let first = ClientId::new(&prefix).ok();
     let is_configured = |client_id: &ClientId| {
         let directions = [Direction::Out, Direction::In].into_iter();
         let mut all =
-            directions.flat_map(|way| broker.config.bridges.iter().map(move |it| (it, way)));
+            directions.flat_map(|way| cluster.config.bridges.iter().map(move |it| (it, way)));
         all.any(|(bridge, way)| {
             bridge.topics_going(way).next().is_some()
                 && bridges::client_id(&bridge.name, way).as_ref() == Some(client_id)
         })
     };
     let mut removed = Vec::new();
-    for shard in broker
-        .cluster
+    for shard in cluster
         .shards
         .iter()
-        .filter(|it| it.is_leader() && broker.cluster.serving().is_some())
+        .filter(|it| it.is_leader() && cluster.serving().is_some())
     {
         let mut after = first.clone();
         for _ in 0..SESSIONS_MAX {
@@ -154,14 +154,11 @@ pub(super) fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Str
 pub(super) fn has_connected(broker: &Broker, bridge: &BridgeConfig) -> bool {
     let client_id = |direction: Direction| bridges::client_id(&bridge.name, direction);
     client_id(Direction::In).is_some_and(|id| broker.cluster.knows(&id))
-        || client_id(Direction::Out).is_some_and(|id| !is_new(&filters(broker, &id)))
+        || client_id(Direction::Out).is_some_and(|id| !is_new(&filters(&broker.cluster, &id)))
 }
 
-fn filters(broker: &Broker, client_id: &ClientId) -> Vec<TopicFilter> {
-    let shard = broker
-        .cluster
-        .shards
-        .shard(broker.cluster.shard_of(client_id));
+fn filters(cluster: &Cluster, client_id: &ClientId) -> Vec<TopicFilter> {
+    let shard = cluster.shards.shard(cluster.shard_of(client_id));
     let found = shard.and_then(|shard| shard.with_machine(|it| it.subscriptions_of(client_id)));
     found
         .into_iter()
@@ -185,12 +182,12 @@ impl BridgeTask {
     }
 
     fn filters(&self) -> Vec<TopicFilter> {
-        filters(&self.broker, &self.client_id)
+        filters(&self.broker.cluster, &self.client_id)
     }
 
     /// Returns the number of messages that the session has not completed.
     pub(super) fn backlog(&self) -> u64 {
-        bridges::backlog(&self.broker.connectors, &self.client_id).unwrap_or(0)
+        bridges::backlog(&self.broker.cluster, &self.client_id).unwrap_or(0)
     }
 
     /// Returns whether the remote broker has yet to get a clean start for this session.

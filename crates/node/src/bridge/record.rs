@@ -10,6 +10,7 @@ use super::error::BridgeError;
 use super::local_session::has_connected;
 use super::marks::Marks;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::settings::Wanted;
 use crate::config::{BridgeConfig, Direction, RemoteClientId};
 
@@ -27,8 +28,8 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn read(broker: &Broker, bridge: &BridgeConfig) -> Self {
-        Self::find(&broker.cluster.settings(), bridge)
+    pub(super) fn read(cluster: &Cluster, bridge: &BridgeConfig) -> Self {
+        Self::find(&cluster.settings(), bridge)
     }
 
     /// Returns the record, after creating it if necessary.
@@ -36,9 +37,9 @@ impl Record {
         broker: &Broker,
         bridge: &BridgeConfig,
     ) -> Result<Self, BridgeError> {
-        if Self::read(broker, bridge).token.is_none() {
+        if Self::read(&broker.cluster, bridge).token.is_none() {
             let token = format!("{:08x}", rand::random::<u32>());
-            Self::change(broker, bridge, |record| {
+            Self::change(&broker.cluster, bridge, |record| {
                 if record.token.is_none() {
                     record.token = Some(token.clone());
                     record.has_unique_id = !has_connected(broker, bridge);
@@ -46,7 +47,7 @@ impl Record {
             })
             .await?;
         }
-        Ok(Self::read(broker, bridge))
+        Ok(Self::read(&broker.cluster, bridge))
     }
 
     /// Stores the filters that may be subscribed at the remote broker.
@@ -55,11 +56,14 @@ impl Record {
         bridge: &BridgeConfig,
         filters: Vec<String>,
     ) -> Result<(), BridgeError> {
-        let record = Self::read(broker, bridge);
+        let record = Self::read(&broker.cluster, bridge);
         if record.filters == filters {
             return Ok(());
         }
-        Self::change(broker, bridge, |record| record.filters.clone_from(&filters)).await
+        Self::change(&broker.cluster, bridge, |record| {
+            record.filters.clone_from(&filters)
+        })
+        .await
     }
 
     /// Returns whether both directions use one connection to the remote broker. Before MQTT 5.0,
@@ -108,7 +112,7 @@ impl Record {
     }
 
     async fn change(
-        broker: &Broker,
+        cluster: &Cluster,
         bridge: &BridgeConfig,
         change: impl Fn(&mut Self),
     ) -> Result<(), BridgeError> {
@@ -118,7 +122,7 @@ impl Record {
             let value = serde_json::to_vec(&record).ok().map(Bytes::from);
             Ok(Wanted::from([(setting(bridge), value)]))
         };
-        Ok(broker.cluster.change_settings(wanted).await?)
+        Ok(cluster.change_settings(wanted).await?)
     }
 }
 

@@ -168,7 +168,7 @@ impl<'a> Relay<'a> {
         let Some(outbound) = &mut self.outbound else {
             return Ok(());
         };
-        for publish in outbound.resend.next_page(self.broker) {
+        for publish in outbound.resend.next_page(&self.broker.cluster) {
             let outputs = outbound
                 .leg
                 .forwarder
@@ -274,7 +274,7 @@ impl<'a> Relay<'a> {
             if let Some(outbound) = &mut self.outbound {
                 outbound
                     .resend
-                    .on_ping(self.broker, &outbound.leg.forwarder);
+                    .on_ping(&self.broker.cluster, &outbound.leg.forwarder);
             }
         }
         Ok(())

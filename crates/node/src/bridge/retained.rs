@@ -10,7 +10,7 @@ use session::remaining_expiry_s;
 use super::forwarder::Forwarder;
 use super::marks::Marks;
 use super::{BridgeTask, mapping};
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::config::Direction;
 
 /// The delay before retained messages are sent again, in which those of the remote broker arrive.
@@ -111,14 +111,14 @@ impl Resend {
     }
 
     /// Records a PINGREQ, whose response confirms what was sent before it.
-    pub(super) fn on_ping(&mut self, broker: &Broker, forwarder: &Forwarder) {
+    pub(super) fn on_ping(&mut self, cluster: &Cluster, forwarder: &Forwarder) {
         let newest = |shard: &Shard| {
             (
                 shard.id(),
                 shard.with_machine(Machine::newest_retained_version),
             )
         };
-        let versions = || broker.cluster.shards.iter().map(newest).collect();
+        let versions = || cluster.shards.iter().map(newest).collect();
         self.pinged
             .push_back(self.is_complete(forwarder).then(versions));
     }
@@ -151,11 +151,11 @@ impl Resend {
     }
 
     /// Returns the next messages, without the mark of the bridge.
-    pub(super) fn next_page(&mut self, broker: &Broker) -> Vec<Publish> {
+    pub(super) fn next_page(&mut self, cluster: &Cluster) -> Vec<Publish> {
         let Some(mut unread) = self.unread.pop_front() else {
             return Vec::new();
         };
-        let Some(shard) = broker.cluster.shards.shard(unread.shard) else {
+        let Some(shard) = cluster.shards.shard(unread.shard) else {
             return Vec::new();
         };
         let after = unread.after.as_ref();

@@ -9,6 +9,7 @@ use crate::access::acl::Rights;
 use crate::access::refused::Refused;
 use crate::access::{AccessPolicy, Principal, reserved};
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::connection::login::{self, LoginMethod};
 use crate::delivery::backlog::LiveLimits;
 use crate::metrics::causes::{CloseCause, RejectCause};
@@ -35,7 +36,7 @@ impl Admitted {
         origin: &Origin,
     ) -> Result<(), Refused> {
         // A sink may have replaced the client's session during the login.
-        check_client_id(broker, connect, origin)?;
+        check_client_id(&broker.cluster, connect, origin)?;
         let policy = broker.cluster.access();
         let method = login::method(&policy, connect, origin)?;
         let client_id = connect.client_id.as_str();
@@ -64,7 +65,7 @@ impl Admitted {
 /// # Errors
 /// The client ID is reserved.
 pub(super) fn check_client_id(
-    broker: &Broker,
+    cluster: &Cluster,
     connect: &Connect,
     origin: &Origin,
 ) -> Result<(), Refused> {
@@ -74,10 +75,7 @@ pub(super) fn check_client_id(
     }
     if reserved::is_for_sinks(client_id)
         && let Ok(client_id) = ClientId::new(client_id)
-        && let Some(shard) = broker
-            .cluster
-            .shards
-            .shard(broker.cluster.shard_of(&client_id))
+        && let Some(shard) = cluster.shards.shard(cluster.shard_of(&client_id))
         && shard.with_machine(|it| {
             it.hosted_subscription_count(&client_id).is_some()
                 && it.sink_queue(&client_id).is_none()
@@ -94,16 +92,16 @@ pub(super) fn check_client_id(
 /// # Errors
 /// The client ID is too long, and has no stored session.
 pub(super) fn check_client_id_length(
-    broker: &Broker,
+    cluster: &Cluster,
     connect: &Connect,
     origin: &Origin,
 ) -> Result<(), Refused> {
-    let length_max = usize::from(broker.config.mqtt.max_client_id_length);
+    let length_max = usize::from(cluster.config.mqtt.max_client_id_length);
     if connect.client_id.as_bytes().len() <= length_max || origin.is_bridge {
         return Ok(());
     }
     let client_id = ClientId::new(connect.client_id.as_str());
-    if client_id.is_ok_and(|client_id| broker.cluster.is_hosted(&client_id)) {
+    if client_id.is_ok_and(|client_id| cluster.is_hosted(&client_id)) {
         return Ok(());
     }
     Err(Refused::of(RejectCause::ClientIdLength))
@@ -154,8 +152,8 @@ pub(super) fn keep_alive(connect: &Connect, max: Option<u16>) -> u16 {
 }
 
 /// Returns the mailbox limits for live messages, which equal those of a session's queue.
-pub(super) fn live_limits(broker: &Broker) -> LiveLimits {
-    let limits = broker.cluster.limits();
+pub(super) fn live_limits(cluster: &Cluster) -> LiveLimits {
+    let limits = cluster.limits();
     LiveLimits {
         messages_max: usize::try_from(limits.queue_max_messages)
             .unwrap_or(usize::MAX)

@@ -140,7 +140,7 @@ impl Connection {
             }
             // The next value would take the proposer's next batch, and delay the queued copies of the
             // stored ones by a commit. A subscriber's reply to a live copy could then overtake them.
-            Some(Blocked::Retained) if !self.parked.is_empty() => false,
+            Some(Blocked::Retained) if !self.storing.is_empty() => false,
             // Until a packet waits, only a read shows whether the client is still there.
             Some(_) => input_bytes == 0,
         };
@@ -197,13 +197,13 @@ impl Connection {
         let has_earlier_messages = is_qos2 && self.has_earlier_messages();
         let subscribing = self.subscribing();
         let (full_for_all, full_for_publish) = self.full_destinations();
-        let (config, parked) = (&self.broker.config, &self.parked);
+        let (config, storing) = (&self.broker.config, &self.storing);
         let mut state = State {
             has_unread_responses: self.has_unread_responses(),
-            retained: parked.newest.map(|newest| RetainedPublishes {
+            retained: storing.newest.map(|newest| RetainedPublishes {
                 qos: newest.qos,
-                is_storing: !parked.is_empty(),
-                is_full: parked.is_full(config),
+                is_storing: !storing.is_empty(),
+                is_full: storing.is_full(config),
                 is_forwarding: self.publishes.has_upto(newest.tag),
             }),
             waiting_message: match self.routing.awaited_receipt() {

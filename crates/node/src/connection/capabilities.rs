@@ -116,7 +116,7 @@ impl Connection {
     ) {
         self.client.message_refused(topic, cause);
         if let Some(packet_id) = packet_id
-            && !self.parked.delay_rejection((packet_id, qos, cause))
+            && !self.storing.delay_rejection((packet_id, qos, cause))
         {
             self.refuse_publish(packet_id, qos, cause);
         }

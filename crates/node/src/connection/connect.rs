@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::access::acl::Rights;
 use crate::access::refused::Refused;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::epochs::newest_epoch;
 use crate::connection::admission::{
     Admitted, check_client_id, check_client_id_length, check_will, live_limits, without_content,
@@ -50,7 +51,7 @@ pub(crate) async fn accept(
     let wire = Wire::new(transport, decoder, &broker.resources.pressure.budget);
     let (mut wire, packet) = first_packet(wire, &origin, deadline).await?;
     let connect: &Connect = &packet;
-    let arrival = Arrival::new(&broker, connect, origin.since, deadline);
+    let arrival = Arrival::new(&broker.cluster, connect, origin.since, deadline);
     if let Err(failure) = load::wait_for_rate(&broker, &mut wire, connect, &origin, deadline).await
     {
         return fail(wire, connect, &origin, failure).await;
@@ -63,9 +64,9 @@ pub(crate) async fn accept(
         .current_policy(&broker, login::claimed(connect))
         .await;
     let checked = policy.and_then(|policy| {
-        check_client_id(&broker, connect, &origin)?;
-        check_client_id_length(&broker, connect, &origin)?;
-        load::check_pressure(&broker, connect, &origin)?;
+        check_client_id(&broker.cluster, connect, &origin)?;
+        check_client_id_length(&broker.cluster, connect, &origin)?;
+        load::check_pressure(&broker.resources, connect, &origin)?;
         Ok((login::method(&policy, connect, &origin)?, policy))
     });
     let (method, policy) = match checked {
@@ -167,7 +168,7 @@ impl Request {
     /// Returns the client of the connection that its shard has opened.
     fn client(
         &self,
-        broker: &Broker,
+        cluster: &Cluster,
         (admitted, rights): (Admitted, Rights),
         origin: Origin,
         (holder, epoch): (Holder, Epoch),
@@ -182,7 +183,7 @@ impl Request {
             packet_bytes_max: negotiated.packet_bytes_max,
             topic_alias_maximum: connect.topic_alias_maximum.unwrap_or(0),
             principal: admitted.principal,
-            access: broker.cluster.dispatch.access.subscribe(),
+            access: cluster.dispatch.access.subscribe(),
             earlier_rights: None,
             filters_deliveries: false,
             reauthentication: None,
@@ -191,7 +192,7 @@ impl Request {
             will: connect.will.as_ref().map(without_content).map(Arc::new),
             identity: negotiated.identity(),
             wants_reasons: reason_string::wants_reasons(connect),
-            shard: broker.cluster.shard_of(&negotiated.client_id),
+            shard: cluster.shard_of(&negotiated.client_id),
             holder,
             epoch,
         }
@@ -219,7 +220,7 @@ async fn open(
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
     let mailbox = Arc::new(Mailbox::new(
-        live_limits(&broker),
+        live_limits(&broker.cluster),
         &broker.resources.pressure,
     ));
     let connection = local.registry.open(&mailbox);
@@ -230,14 +231,14 @@ async fn open(
         negotiated.client_id = assigned;
     }
     let rights = admitted.rights(&negotiated.client_id);
-    let reserve = |()| load::reserve(&broker, connect, &origin, &mailbox);
+    let reserve = |()| load::reserve(&broker.resources, connect, &origin, &mailbox);
     if let Err(refused) = check_will(&rights, connect).and_then(reserve) {
         local.registry.close(connection);
         return refuse(wire, connect, &origin, refused).await;
     }
     let shard = broker.cluster.shard_of(&negotiated.client_id);
-    let discarded = load::discarded(&broker, connect, &negotiated.client_id);
-    let command = negotiated.connect_command(&broker, connect, holder, &admitted, &origin);
+    let discarded = load::discarded(&broker.resources, connect, &negotiated.client_id);
+    let command = negotiated.connect_command(&broker.cluster, connect, holder, &admitted, &origin);
     let (response, receiver) = propose(&broker, &local, arrival, &mut wire, command).await;
     let opened = match Opened::of(response.as_ref()) {
         Ok(opened) => opened,
@@ -250,7 +251,12 @@ async fn open(
             return None;
         }
     };
-    let client = request.client(&broker, (admitted, rights), origin, (holder, opened.epoch));
+    let client = request.client(
+        &broker.cluster,
+        (admitted, rights),
+        origin,
+        (holder, opened.epoch),
+    );
     begin(
         broker,
         local,
@@ -331,8 +337,8 @@ struct Opened {
 }
 
 impl Opened {
-    fn service(&self, broker: &Broker, client: &Client) -> Service {
-        let shard = broker.cluster.shards.shard(client.shard);
+    fn service(&self, cluster: &Cluster, client: &Client) -> Service {
+        let shard = cluster.shards.shard(client.shard);
         if !self.hosted {
             Service::Transient
         } else if shard
@@ -408,7 +414,7 @@ async fn begin(
     local.registry.join(
         client.holder.connection,
         client.client_id.clone(),
-        opened.service(&broker, &client),
+        opened.service(&broker.cluster, &client),
         Arc::clone(&mailbox),
     );
     local
@@ -441,7 +447,7 @@ async fn begin(
 async fn take_over(broker: &Broker, local: &LocalIncarnation, client: &Client) -> bool {
     let in_time = timeout(
         broker.config.mqtt.connect_timeout,
-        takeover::complete(broker, local, client),
+        takeover::complete(&broker.cluster, local, client),
     );
     matches!(local.ended.run_until_cancelled(in_time).await, Some(Ok(())))
 }

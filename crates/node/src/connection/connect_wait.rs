@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::access::AccessPolicy;
 use crate::access::refused::Refused;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::epochs::newest_epoch;
 use crate::connection::connect::wait_for_slot;
 use crate::connection::wire::Wire;
@@ -61,18 +62,18 @@ pub(super) struct Arrival {
 impl Arrival {
     /// Records the arrival of a CONNECT on a socket that was accepted at `accepted`.
     pub(super) fn new(
-        broker: &Broker,
+        cluster: &Cluster,
         connect: &Connect,
         accepted: std::time::Instant,
         deadline: Instant,
     ) -> Self {
-        let shard = ShardId::of_client(connect.client_id.as_str(), broker.cluster.shards.count());
-        let newest = broker.cluster.epochs.before(accepted, shard);
+        let shard = ShardId::of_client(connect.client_id.as_str(), cluster.shards.count());
+        let newest = cluster.epochs.before(accepted, shard);
         Self {
             deadline,
             accepted,
             is_old: newest.is_some(),
-            newest: newest.unwrap_or_else(|| newest_epoch(broker.cluster.shards.shard(shard))),
+            newest: newest.unwrap_or_else(|| newest_epoch(cluster.shards.shard(shard))),
             ticket: None,
         }
     }
@@ -162,7 +163,7 @@ impl Arrival {
             return false;
         }
         let proposed = Instant::now();
-        if !catch_up_replica(broker, local, client_id).await {
+        if !catch_up_replica(&broker.cluster, local, client_id).await {
             return true;
         }
         let Some(shard) = broker
@@ -203,11 +204,15 @@ impl Arrival {
 
 /// Waits until the local replica has applied everything committed so far. Returns `false` on
 /// timeout.
-async fn catch_up_replica(broker: &Broker, local: &LocalIncarnation, client_id: &ClientId) -> bool {
+async fn catch_up_replica(
+    cluster: &Cluster,
+    local: &LocalIncarnation,
+    client_id: &ClientId,
+) -> bool {
     let (sender, receiver) = oneshot::channel();
-    let shard = broker.cluster.shard_of(client_id);
+    let shard = cluster.shard_of(client_id);
     local.propose(shard, &Command::Barrier, CommandWaiter::Task(sender));
-    let result = timeout(broker.config.mqtt.connect_timeout, receiver);
+    let result = timeout(cluster.config.mqtt.connect_timeout, receiver);
     let result = local.ended.run_until_cancelled(result).await;
     matches!(result, Some(Ok(Ok(_))))
 }

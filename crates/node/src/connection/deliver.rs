@@ -116,7 +116,7 @@ impl Connection {
     }
 
     /// Ends a pass of the sender. Requires the lease.
-    pub(super) fn settle_sender(&mut self) -> Result<(), End> {
+    pub(super) fn finish_sender_pass(&mut self) -> Result<(), End> {
         let is_full = !self.has_output_capacity();
         self.feed(Input::Settle { is_full }, None).map(drop)
     }

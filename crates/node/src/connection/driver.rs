@@ -84,7 +84,7 @@ impl Connection {
                     }
                     check_at = self.keep_alive_deadline();
                 }
-                Some(()) = relief(reading.blocked, (broker, local), client, gate) => {}
+                Some(()) = until_unblocked(reading.blocked, (broker, local), client, gate) => {}
                 () = yield_now(), if can_continue => {}
             }
         }
@@ -123,9 +123,9 @@ impl Connection {
     }
 }
 
-/// Waits for the end of a reason that neither mail, the socket nor a timer ends. Cancel-safe. Boxed, so
-/// that it takes no memory in other connections.
-fn relief<'a>(
+/// Waits until a full queue, a peer or a former will no longer blocks the next packet. Every other wait ends
+/// with mail, the socket or a timer. Cancel-safe. Boxed, so that it takes no memory in other connections.
+fn until_unblocked<'a>(
     blocked: Option<Blocked>,
     (broker, local): (&'a Broker, &'a LocalIncarnation),
     client: &'a Client,

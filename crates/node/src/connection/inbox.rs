@@ -175,7 +175,7 @@ impl Connection {
     }
 
     /// Reports the number of unsent live messages and the socket buffer sizes to the mailbox.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn report_backlog(&mut self) {
         let queued = match &self.session_store {
             SessionStore::Transient(session) => {
                 let first_queued = QueueExtent::of_session(session).head;
@@ -194,7 +194,7 @@ impl Connection {
             .plus(queued)
             .plus(Backlog { messages, bytes });
         if mem::replace(&mut self.inbox.reported, behind) != behind {
-            self.mailbox.settle(behind);
+            self.mailbox.set_unsent(behind);
         }
         let buffered = self.wire.count().saturating_add(self.sender.unsent_bytes());
         self.mailbox.set_buffered(buffered);

@@ -25,7 +25,7 @@ impl Connection {
             mut routes,
             ..
         } = accepted;
-        self.parked.newest = None;
+        self.storing.newest = None;
         let (qos, logging) = (message.qos, self.broker.cluster.logging(&message.topic));
         // Neither a group nor the publisher's shard learns in time that the topic's shard rejects a message.
         if (route == Route::Relay || !routes.shared.is_empty())

@@ -104,7 +104,7 @@ impl Connection {
     }
 
     /// Ends a pass: reports what it has changed, and what the node has observed of the member.
-    pub(super) fn settle_membership(&mut self) {
+    pub(super) fn report_to_groups(&mut self) {
         let is_stalled = self.mailbox.member.is_stalled();
         // A resumed session may have jobs of a group that it has left.
         if self.membership.is_none() && !is_stalled {

@@ -15,7 +15,7 @@ use crate::access::sys_topics;
 use crate::access::will_author::WillAuthor;
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::cluster::presence;
+use crate::cluster::{Cluster, presence};
 use crate::config::QueueStorage;
 use crate::connection::admission::{Admitted, keep_alive};
 use crate::connection::enhanced_auth::{Identity, Proof};
@@ -160,16 +160,16 @@ impl Negotiated {
     /// Builds the command that opens the session in its shard.
     pub(super) fn connect_command(
         &self,
-        broker: &Broker,
+        cluster: &Cluster,
         connect: &Connect,
         holder: Holder,
         admitted: &Admitted,
         origin: &Origin,
     ) -> raft_store::Connect {
         let author = |will| WillAuthor::new(&admitted.principal, origin, &admitted.policy, will);
-        let limits = broker.cluster.limits().of_session(
+        let limits = cluster.limits().of_session(
             QueueStorage::Disk,
-            broker.config.mqtt.receive_maximum,
+            cluster.config.mqtt.receive_maximum,
             connect.version == ProtocolVersion::V5,
         );
         let limits = SessionLimits {
@@ -177,13 +177,13 @@ impl Negotiated {
             queue_bytes_max: limits.queue_bytes_max,
             ..self.limits
         };
-        let has_events = broker.config.sys_topics.presence && !origin.is_bridge;
+        let has_events = cluster.config.sys_topics.presence && !origin.is_bridge;
         let subject = presence::Subject {
             client_id: self.client_id.as_str(),
             user: admitted.principal.user(),
             address: origin.address,
             listener: &origin.listener,
-            node: broker.cluster.node.0,
+            node: cluster.node.0,
         };
         raft_store::Connect {
             client_id: self.client_id.clone(),

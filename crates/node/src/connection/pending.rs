@@ -76,8 +76,8 @@ pub(super) struct PendingPublish {
 /// Retained PUBLISHes whose messages are being stored, in the order received. Later packets of
 /// other kinds wait for them (G4).
 #[derive(Debug, Default)]
-pub(super) struct ParkedPublishes {
-    publishes: VecDeque<ParkedPublish>,
+pub(super) struct StoringPublishes {
+    publishes: VecDeque<StoringPublish>,
     bytes: usize,
     /// Total length of their `rejected_after`.
     rejected: usize,
@@ -95,7 +95,7 @@ pub(super) struct NewestRetained {
 
 /// A retained PUBLISH whose message is being stored.
 #[derive(Debug)]
-pub(super) struct ParkedPublish {
+pub(super) struct StoringPublish {
     /// Tag that matches the response to this PUBLISH.
     pub(super) tag: u64,
     /// `None` at QoS 0.
@@ -111,7 +111,7 @@ pub(super) struct ParkedPublish {
     pub(super) rejected_after: Vec<(PacketId, Qos, LossCause)>,
 }
 
-impl ParkedPublishes {
+impl StoringPublishes {
     /// Returns whether no message is being stored.
     pub(super) fn is_empty(&self) -> bool {
         self.publishes.is_empty()
@@ -130,7 +130,7 @@ impl ParkedPublishes {
     }
 
     /// Adds a PUBLISH whose message is being stored.
-    pub(super) fn begin(&mut self, publish: ParkedPublish) {
+    pub(super) fn begin(&mut self, publish: StoringPublish) {
         let qos = publish.message.qos;
         self.newest = Some(NewestRetained { qos, tag: 0 });
         self.bytes = self.bytes.saturating_add(publish.message.memory_bytes());
@@ -157,7 +157,7 @@ impl ParkedPublishes {
     }
 
     /// Removes and returns the oldest PUBLISH if its shard has responded.
-    pub(super) fn pop_completed(&mut self) -> Option<(ParkedPublish, Option<u64>)> {
+    pub(super) fn pop_completed(&mut self) -> Option<(StoringPublish, Option<u64>)> {
         let version = self.publishes.front()?.stored?;
         let publish = self.publishes.pop_front()?;
         self.bytes = self.bytes.saturating_sub(publish.message.memory_bytes());

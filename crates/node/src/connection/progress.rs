@@ -32,7 +32,7 @@ impl Connection {
             .publishes
             .oldest_tag()
             .or_else(|| self.routing.choice.oldest_tag())
-            .or_else(|| self.parked.oldest_tag());
+            .or_else(|| self.storing.oldest_tag());
         oldest.or_else(|| {
             let (received, _) = self.mailbox.traffic.bytes();
             let unprocessed = u64::try_from(self.wire.input.len()).unwrap_or(u64::MAX);

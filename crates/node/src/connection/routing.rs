@@ -110,7 +110,7 @@ impl Connection {
     /// Returns the route of a message, unless the message must wait.
     fn open_route(&mut self, accepted: &mut Accepted) -> Option<Route> {
         // The cluster has reached version 9 while earlier values were being stored.
-        if !self.parked.is_empty() {
+        if !self.storing.is_empty() {
             return None;
         }
         let message = &accepted.message;

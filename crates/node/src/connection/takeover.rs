@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::broker::Broker;
+use crate::cluster::Cluster;
 use crate::cluster::forwarding::forwarded;
 use crate::connection::Connection;
 use crate::connection::client::Client;
@@ -25,8 +26,8 @@ const CLOSING_PAUSES_MS: [u64; 9] = [1, 1, 2, 4, 8, 16, 32, 64, 128];
 
 /// Waits briefly for the client's former connections to be recorded as closed, and otherwise fences them.
 /// A client that has disconnected just before therefore loses neither its last messages nor its reason.
-pub(super) async fn complete(broker: &Broker, local: &LocalIncarnation, client: &Client) {
-    let Some(shard) = broker.cluster.shards.shard(client.shard) else {
+pub(super) async fn complete(cluster: &Cluster, local: &LocalIncarnation, client: &Client) {
+    let Some(shard) = cluster.shards.shard(client.shard) else {
         return;
     };
     if !shard.with_machine(|machine| machine.has(Feature::CompletedTakeovers)) {

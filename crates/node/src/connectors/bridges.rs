@@ -10,6 +10,7 @@ use crate::access::reserved;
 use crate::api::UnknownFields;
 use crate::api::bridges::{Bridge, BridgeState};
 use crate::base::reason_code;
+use crate::cluster::Cluster;
 use crate::config::{BridgeConfig, Direction};
 use crate::connectors::Connectors;
 use crate::metrics::causes::LossCause;
@@ -131,11 +132,8 @@ pub(crate) fn client_id(name: &str, direction: Direction) -> Option<ClientId> {
 }
 
 /// Returns the number of messages that a session has queued or in flight.
-pub(crate) fn backlog(connectors: &Connectors, client_id: &ClientId) -> Option<u64> {
-    let shard = connectors
-        .cluster
-        .shards
-        .shard(connectors.cluster.shard_of(client_id))?;
+pub(crate) fn backlog(cluster: &Cluster, client_id: &ClientId) -> Option<u64> {
+    let shard = cluster.shards.shard(cluster.shard_of(client_id))?;
     let stored = shard
         .with_machine(|machine| machine.session_view(client_id))?
         .stored?;
@@ -179,7 +177,7 @@ fn describe(
         state_age_s: status.since.map_or(0, |since| since.elapsed().as_secs()),
         url: status.url.unwrap_or_else(|| bridge.url.to_string()),
         backlog: (direction == Direction::Out)
-            .then(|| backlog(connectors, &client_id).unwrap_or(0)),
+            .then(|| backlog(&connectors.cluster, &client_id).unwrap_or(0)),
         forwarded: status.forwarded,
         dropped: status
             .dropped

@@ -15,6 +15,7 @@ use crate::api::UnknownFields;
 use crate::api::bridges::BridgeState;
 use crate::api::sinks::{LostRows, Sink};
 use crate::base::timestamp;
+use crate::cluster::Cluster;
 use crate::config::SinkConfig;
 use crate::connectors::Connectors;
 use crate::delivery::stamp::Stamp;
@@ -161,8 +162,8 @@ pub(crate) fn report_unconfigured(connectors: &Connectors) -> Vec<Sink> {
 }
 
 /// Returns the number of queues that take no messages, because no node has their sinks.
-pub(crate) fn count_retired(connectors: &Connectors) -> usize {
-    let queues = Queue::unconfigured(&connectors.cluster).into_iter();
+pub(crate) fn count_retired(cluster: &Cluster) -> usize {
+    let queues = Queue::unconfigured(cluster).into_iter();
     let stored = queues.filter_map(|(_, queue)| queue.stored());
     stored.filter(|it| !queue::is_active(it)).count()
 }

@@ -80,7 +80,7 @@ pub(crate) struct Mailbox {
     arrived: Notify,
     closing: AtomicBool,
     /// Whether the node's lease, drain stage or policy may have changed, or its incarnation has ended.
-    has_news: AtomicBool,
+    state_changed: AtomicBool,
     /// Notified of everything that concerns a connection that processes no mail.
     urgent: Notify,
     limits: LiveLimits,
@@ -136,7 +136,7 @@ impl Mailbox {
             }),
             arrived: Notify::new(),
             closing: AtomicBool::new(false),
-            has_news: AtomicBool::new(true),
+            state_changed: AtomicBool::new(true),
             urgent: Notify::new(),
             limits,
             pressure: Arc::clone(pressure),
@@ -179,13 +179,14 @@ impl Mailbox {
 
     /// Makes the connection examine the state of its node.
     pub(crate) fn announce(&self) {
-        self.has_news.store(true, Ordering::Release);
+        self.state_changed.store(true, Ordering::Release);
         self.interrupt();
     }
 
     /// Returns whether there was an announcement since the last call. The first call returns true.
-    pub(crate) fn take_news(&self) -> bool {
-        self.has_news.load(Ordering::Acquire) && self.has_news.swap(false, Ordering::AcqRel)
+    pub(crate) fn take_state_change(&self) -> bool {
+        self.state_changed.load(Ordering::Acquire)
+            && self.state_changed.swap(false, Ordering::AcqRel)
     }
 
     fn interrupt(&self) {
@@ -310,7 +311,7 @@ impl Mailbox {
 
     /// Records that `behind` of the live messages taken are still unsent, and releases
     /// acknowledgements accordingly.
-    pub(crate) fn settle(&self, behind: Backlog) {
+    pub(crate) fn set_unsent(&self, behind: Backlog) {
         let released = {
             let mut queue = self.lock();
             let sent = queue.behind.minus(behind);

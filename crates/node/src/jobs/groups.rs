@@ -1,9 +1,9 @@
 //! The tasks that serve the queues of shared subscriptions (decision 0072).
 
 pub(crate) mod backlog;
-mod courier;
 mod duties;
 mod grace;
+mod relay;
 mod room;
 pub(crate) mod stalls;
 pub(crate) mod start;
@@ -41,8 +41,8 @@ pub(crate) fn spawn(jobs: &Arc<Jobs>, tasks: &mut JoinSet<()>) {
     for shard in (0..jobs.cluster.shards.count()).map(ShardId) {
         tasks.spawn(duties::run(Arc::clone(jobs), shard));
         if shard != ShardId::ZERO {
-            tasks.spawn(courier::pass_reports(Arc::clone(&jobs.cluster), shard));
-            tasks.spawn(courier::pass_loans(Arc::clone(&jobs.cluster), shard));
+            tasks.spawn(relay::pass_reports(Arc::clone(&jobs.cluster), shard));
+            tasks.spawn(relay::pass_loans(Arc::clone(&jobs.cluster), shard));
         }
     }
     tasks.spawn(start::run(Arc::clone(jobs)));

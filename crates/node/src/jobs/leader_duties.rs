@@ -9,6 +9,7 @@ use metrics::gauge;
 use raft_store::{BATCH_FORMAT, Command, Response, ShardId};
 
 use crate::base::{clock, ticks};
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 use crate::jobs::declarations::copy_declarations;
 use crate::jobs::queue_limits::log_queue_limits;
@@ -44,8 +45,8 @@ pub(crate) async fn run(jobs: Arc<Jobs>) {
             if jobs.cluster.leads(shard) {
                 copy_declarations(&jobs.cluster, shard).await;
                 expire_sessions(&jobs.cluster, shard).await;
-                log_time(&jobs, shard).await;
-                log_strategies(&jobs, shard).await;
+                log_time(&jobs.cluster, shard).await;
+                log_strategies(&jobs.cluster, shard).await;
                 log_layout(&jobs.cluster, shard).await;
                 log_queue_limits(&jobs, shard).await;
             }
@@ -76,7 +77,7 @@ async fn raise_version(jobs: &Jobs) {
                     version,
                     "setting the cluster version to the newest that all members support"
                 );
-                commands = upgrade::raise(&jobs.membership, version);
+                commands = upgrade::raise(&jobs.cluster, version);
             }
             propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
         }
@@ -87,31 +88,28 @@ async fn raise_version(jobs: &Jobs) {
 /// Advances shard time with an empty entry if the log has been idle and a deadline is pending.
 /// Shard time advances only through entries. A shard without deadlines writes nothing, and neither
 /// does a node without a lease: without a quorum, each attempt would leave an entry in the log.
-async fn log_time(jobs: &Jobs, shard: ShardId) {
-    let Some(replica) = jobs.cluster.shards.shard(shard) else {
+async fn log_time(cluster: &Cluster, shard: ShardId) {
+    let Some(replica) = cluster.shards.shard(shard) else {
         return;
     };
     let now = replica.leader_time();
     let is_due = replica.with_machine(|machine| machine.is_time_due(now));
-    if is_due && jobs.cluster.serving().is_some() {
-        propose_as_leader(&jobs.cluster, shard, &[Command::Barrier]).await;
+    if is_due && cluster.serving().is_some() {
+        propose_as_leader(cluster, shard, &[Command::Barrier]).await;
     }
 }
 
 /// Writes the leader's `mqtt.shared_strategy` to the shard's log. Replicas use the logged value,
 /// because they must pick the same member of a shared subscription regardless of their own
 /// configuration.
-async fn log_strategies(jobs: &Jobs, shard: ShardId) {
-    let Some(replica) = jobs.cluster.shards.shard(shard) else {
+async fn log_strategies(cluster: &Cluster, shard: ShardId) {
+    let Some(replica) = cluster.shards.shard(shard) else {
         return;
     };
-    let wanted = &jobs.cluster.config.mqtt.shared_strategies;
+    let wanted = &cluster.config.mqtt.shared_strategies;
     let change = replica.with_machine(|machine| machine.change_strategies(wanted));
-    if let Some(change) = change.filter(|_| jobs.cluster.serving().is_some())
-        && propose_as_leader(&jobs.cluster, shard, &[change])
-            .await
-            .first()
-            == Some(&Response::Done)
+    if let Some(change) = change.filter(|_| cluster.serving().is_some())
+        && propose_as_leader(cluster, shard, &[change]).await.first() == Some(&Response::Done)
     {
         tracing::info!(%shard, strategy = %wanted, "shared subscription strategy changed");
     }

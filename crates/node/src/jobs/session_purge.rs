@@ -17,6 +17,7 @@ use crate::delivery::backlog::LiveLimits;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
 use crate::jobs::Jobs;
+use crate::resources::Resources;
 
 /// Why a session was not ended.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +40,7 @@ pub(crate) async fn purge(
 ) -> Result<(), PurgeError> {
     let shard = jobs.cluster.shard_of(&view.client_id);
     let Some(group) = group_of_queue(&view.client_id) else {
-        purge_in(jobs, local, shard, view).await?;
+        purge_in(&jobs.resources, local, shard, view).await?;
         crate::connectors::sinks::queue::replace(&jobs.cluster, &view.client_id).await;
         return Ok(());
     };
@@ -52,7 +53,7 @@ pub(crate) async fn purge(
 /// # Errors
 /// As for [`purge`].
 pub(crate) async fn purge_in(
-    jobs: &Jobs,
+    resources: &Resources,
     local: &LocalIncarnation,
     shard: ShardId,
     view: &SessionView,
@@ -63,7 +64,7 @@ pub(crate) async fn purge_in(
         messages_max: 1,
         bytes_max: 1,
     };
-    let mailbox = Arc::new(Mailbox::new(limits, &jobs.resources.pressure));
+    let mailbox = Arc::new(Mailbox::new(limits, &resources.pressure));
     let connection = local.registry.open(&mailbox);
     let ended = end_session(local, shard, view, local.holder(connection)).await;
     local.registry.close(connection);

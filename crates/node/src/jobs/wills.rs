@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout_at};
 
 use crate::access::will_author::{self, WillDenied};
 use crate::base::ticks;
-use crate::cluster::presence;
+use crate::cluster::{Cluster, presence};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::outbox_targets::{incarnations, shared_targets};
 use crate::delivery::routes::Routes;
@@ -122,7 +122,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
         .collect();
     for will in &due {
         let retention = match stored.get(&will.epoch) {
-            None if is_stored(jobs, will) => continue,
+            None if is_stored(&jobs.cluster, will) => continue,
             None => Retention::None,
             Some(retention) => *retention,
         };
@@ -132,7 +132,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
         if skips_queues {
             losses.push((commands.len(), will, None));
         }
-        let mut publish = publish_will(jobs, &local, will, routes, now);
+        let mut publish = publish_will(&jobs.cluster, &local, will, routes, now);
         retention.apply_to(&mut publish, skips_queues);
         commands.push(Command::PublishWill(publish));
     }
@@ -198,15 +198,15 @@ fn record_loss(will: &DueWill, reason: LossCause) {
     losses::record(&loss, true);
 }
 
-fn is_stored(jobs: &Jobs, will: &DueWill) -> bool {
-    will.message.retain && jobs.cluster.config.mqtt.retain_available
+fn is_stored(cluster: &Cluster, will: &DueWill) -> bool {
+    will.message.retain && cluster.config.mqtt.retain_available
 }
 
 /// Decides how each retained will is stored. Wills that are missing from the result must be retried.
 async fn store_retained(jobs: &Jobs, due: &[DueWill]) -> BTreeMap<Epoch, Retention> {
     let mut by_shard: BTreeMap<ShardId, Vec<&DueWill>> = BTreeMap::new();
     let mut stored = BTreeMap::new();
-    for will in due.iter().filter(|will| is_stored(jobs, will)) {
+    for will in due.iter().filter(|will| is_stored(&jobs.cluster, will)) {
         if let Err(exhausted) = jobs.resources.admit_retained_will(&will.message) {
             record_loss(will, exhausted.loss_cause());
             stored.insert(will.epoch, Retention::None);
@@ -271,7 +271,7 @@ fn discard_will(will: &DueWill) -> Command {
 
 /// Builds the command that consumes the will and sends it along these routes.
 fn publish_will(
-    jobs: &Jobs,
+    cluster: &Cluster,
     local: &LocalIncarnation,
     will: &DueWill,
     routes: Routes,
@@ -288,7 +288,7 @@ fn publish_will(
             shared: shared_targets(local, routes.shared, qos),
         },
         payload: event.map(|event| presence::payload(&will.message.payload, event, now)),
-        stamp: jobs.cluster.stamp_of(&will.message, &will.client_id, || {
+        stamp: cluster.stamp_of(&will.message, &will.client_id, || {
             will_author::user_of(will)
         }),
     }

@@ -15,6 +15,7 @@ use tonic::Status;
 
 use crate::base::proto::RefusesRequest;
 use crate::base::ticks;
+use crate::cluster::Cluster;
 use crate::cluster::peer_requests::another_cluster;
 use crate::cluster::proposal::propose_as_leader;
 use crate::liveness::Monitor;
@@ -39,7 +40,7 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
         let voters = leads.then(|| monitor.cluster.shards.voter_sets(ShardId::ZERO));
         for failure in detector.poll(
             &monitor.cluster.liveness,
-            &replicas(&monitor),
+            &replicas(&monitor.cluster),
             voters.as_deref(),
         ) {
             let why = match failure.reason {
@@ -47,7 +48,7 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
                 Reason::MissedHeartbeat | Reason::Silent => "silent",
                 Reason::Partitioned => "partitioned from the majority",
             };
-            declare_down(&monitor, failure.node, failure.incarnation, why).await;
+            declare_down(&monitor.cluster, failure.node, failure.incarnation, why).await;
         }
     }
 }
@@ -63,27 +64,18 @@ async fn has_died(monitor: &Monitor, peer: NodeId) -> bool {
         && has_witness(monitor, peer).await
 }
 
-async fn declare_down(monitor: &Monitor, node: NodeId, incarnation: Incarnation, why: &str) {
+async fn declare_down(cluster: &Cluster, node: NodeId, incarnation: Incarnation, why: &str) {
     // Log only once: a proposal that fails is retried on every tick.
-    if monitor
-        .cluster
-        .reports
-        .is_first_declaration(node, incarnation)
-    {
-        let report_age_max = monitor.cluster.config.cluster.node_down_after + DRAIN_REPORT_GRACE;
-        if monitor
-            .cluster
-            .reports
-            .draining(report_age_max)
-            .contains(&node)
-        {
+    if cluster.reports.is_first_declaration(node, incarnation) {
+        let report_age_max = cluster.config.cluster.node_down_after + DRAIN_REPORT_GRACE;
+        if cluster.reports.draining(report_age_max).contains(&node) {
             tracing::info!(peer = %node, %incarnation, "peer stopped after draining");
         } else {
             tracing::warn!(peer = %node, %incarnation, why, "declaring node down");
         }
     }
     let command = [Command::NodeDown { node, incarnation }];
-    propose_as_leader(&monitor.cluster, ShardId::ZERO, &command).await;
+    propose_as_leader(cluster, ShardId::ZERO, &command).await;
 }
 
 /// Returns whether another node also finds the peer's port closed. If only this node is refused,
@@ -115,17 +107,16 @@ async fn has_witness(monitor: &Monitor, peer: NodeId) -> bool {
 
 /// Probes, on behalf of another node, whether a peer's host refuses connections.
 pub(crate) async fn probe_as_witness(
-    monitor: &Monitor,
+    cluster: &Cluster,
     request: &RefusesRequest,
 ) -> Result<bool, Status> {
-    if request.cluster != monitor.cluster.config.cluster.name {
+    if request.cluster != cluster.config.cluster.name {
         return Err(another_cluster("a node", &request.cluster));
     }
     let node = u16::try_from(request.node).ok().map(NodeId);
-    let node = node.filter(|node| monitor.cluster.is_member(*node));
+    let node = node.filter(|node| cluster.is_member(*node));
     let node = node.ok_or_else(|| Status::invalid_argument("unknown node ID"))?;
-    Ok(monitor
-        .cluster
+    Ok(cluster
         .shards
         .dialer()
         .is_refused(node, PROBE_TIMEOUT)

@@ -8,6 +8,7 @@ use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, Shard, ShardId};
 use tonic::Status;
 
 use crate::base::proto::{CommittedEntry, Gossip, Serving};
+use crate::cluster::Cluster;
 use crate::cluster::migration::SERVING_VERSION_MIN;
 use crate::liveness::Monitor;
 use crate::liveness::encoding::{report_from_proto, report_to_proto};
@@ -65,7 +66,7 @@ pub(crate) fn outgoing(monitor: &Monitor) -> Gossip {
 /// Checks that gossip comes from the log that `peer` has in this node's history. If not, the whole
 /// heartbeat must be ignored, even a report that this node's incarnation has ended.
 pub(crate) fn check(
-    monitor: &Monitor,
+    cluster: &Cluster,
     peer: NodeId,
     gossip: Option<Gossip>,
 ) -> Result<Gossip, Status> {
@@ -74,7 +75,7 @@ pub(crate) fn check(
             "the release is older than 0.2.0: upgrade it",
         ));
     };
-    if ReplicaId(gossip.replica) != monitor.cluster.shards.replica_of(peer) {
+    if ReplicaId(gossip.replica) != cluster.shards.replica_of(peer) {
         return Err(Status::unavailable(
             "the node's log is not the one registered in the cluster",
         ));
@@ -91,13 +92,8 @@ pub(crate) fn check(
             leader,
             index,
         };
-        u16::try_from(shard).is_ok_and(|shard| {
-            monitor
-                .cluster
-                .shards
-                .history()
-                .contradicts(ShardId(shard), id)
-        })
+        u16::try_from(shard)
+            .is_ok_and(|shard| cluster.shards.history().contradicts(ShardId(shard), id))
     };
     if gossip.committed.iter().any(contradicts) {
         return Err(Status::permission_denied("cluster history mismatch"));
@@ -106,27 +102,24 @@ pub(crate) fn check(
 }
 
 /// Records gossip that has passed [`check`].
-pub(crate) fn receive(monitor: &Monitor, peer: NodeId, gossip: Gossip) {
+pub(crate) fn receive(cluster: &Cluster, peer: NodeId, gossip: Gossip) {
     let directory = (gossip.directory != 0).then_some(DirectoryId(gossip.directory));
-    monitor
-        .cluster
+    cluster
         .reports
         .record_format(peer, gossip.batch_format, directory);
     let round_trip = Duration::from_micros(gossip.majority_round_trip_us);
-    monitor
-        .cluster
+    cluster
         .reports
         .record_responsiveness(peer, gossip.is_impaired, round_trip);
-    monitor.cluster.reports.record_serving(peer, gossip.serving);
+    cluster.reports.record_serving(peer, gossip.serving);
     let reports = gossip
         .reports
         .iter()
         .filter_map(report_from_proto)
         .collect();
-    let members = monitor.cluster.members();
+    let members = cluster.members();
     let is_member = |node| members.members.contains_key(&node);
-    monitor
-        .cluster
+    cluster
         .liveness
         .reachability
         .receive(peer, gossip.process, reports, is_member);

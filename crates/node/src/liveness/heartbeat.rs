@@ -15,6 +15,7 @@ use tonic::Status;
 use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{AnnouncedReply, AnnouncedRequest, HeartbeatReply, HeartbeatRequest};
 use crate::base::{clock, ticks};
+use crate::cluster::Cluster;
 use crate::cluster::peer_requests::announcements;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::liveness::encoding::grant_from_proto;
@@ -96,13 +97,13 @@ async fn exchange(
     let mut reply = reply
         .map_err(|_elapsed| Status::deadline_exceeded("timeout"))??
         .into_inner();
-    let gossip = gossip::check(monitor, peer, reply.gossip.take())?;
+    let gossip = gossip::check(&monitor.cluster, peer, reply.gossip.take())?;
     monitor
         .cluster
         .liveness
         .reachability
         .responded(peer, gossip.process);
-    gossip::receive(monitor, peer, gossip);
+    gossip::receive(&monitor.cluster, peer, gossip);
     Ok(reply)
 }
 
@@ -143,9 +144,9 @@ async fn beat(
     match (grant, local) {
         (Grant::Granted(terms), Some(local)) => {
             count::peer_rtt(peer.0, clock::now().saturating_sub(sent));
-            renew(monitor);
+            renew(&monitor.cluster);
             for node in missing_announcements(&terms.needed, &seen) {
-                fetch_announcements(monitor, local, node, client).await;
+                fetch_announcements(&monitor.cluster, local, node, client).await;
             }
             true
         }
@@ -163,24 +164,22 @@ pub(crate) async fn keep_lease(monitor: Arc<Monitor>) {
     let mut tick = ticks::every(RENEW_INTERVAL);
     loop {
         tick.tick().await;
-        renew(&monitor);
+        renew(&monitor.cluster);
     }
 }
 
-fn renew(monitor: &Monitor) {
-    let ready = monitor
-        .cluster
+fn renew(cluster: &Cluster) {
+    let ready = cluster
         .dispatch
         .incarnation()
         .is_some_and(|local| local.is_ready() && !local.ended.is_cancelled());
-    let seen = monitor.cluster.dispatch.routes.seen();
+    let seen = cluster.dispatch.routes.seen();
     // Read the members after `seen`, so that the majority reflects every change in `seen`.
-    monitor
-        .cluster
+    cluster
         .liveness
         .lease
-        .count_with(&monitor.cluster.members(), monitor.cluster.node);
-    monitor.cluster.liveness.lease.renew(&seen, ready);
+        .count_with(&cluster.members(), cluster.node);
+    cluster.liveness.lease.renew(&seen, ready);
 }
 
 /// Returns the nodes for which the peer has newer announcements than this node.
@@ -199,22 +198,18 @@ fn missing_announcements(needed: &Seen, seen: &Seen) -> Vec<NodeId> {
 
 /// Fetches from a peer the announcements of a third node that this node has missed.
 async fn fetch_announcements(
-    monitor: &Monitor,
+    cluster: &Cluster,
     local: &LocalIncarnation,
     node: NodeId,
     client: &mut PeersClient<PeerChannel>,
 ) {
-    if node == monitor.cluster.node {
+    if node == cluster.node {
         return;
     }
     let request = AnnouncedRequest {
         node: u32::from(node.0),
     };
-    let Ok(Ok(reply)) = timeout(
-        monitor.cluster.liveness.lease.duration(),
-        client.announced(request),
-    )
-    .await
+    let Ok(Ok(reply)) = timeout(cluster.liveness.lease.duration(), client.announced(request)).await
     else {
         return;
     };
@@ -230,8 +225,7 @@ async fn fetch_announcements(
         Ok(filters) => {
             let position = (Incarnation(position.incarnation), position.number);
             local.peer_up(node, position.0);
-            monitor
-                .cluster
+            cluster
                 .dispatch
                 .routes
                 .announced_all(node, position, filters);

@@ -235,7 +235,7 @@ async fn catch_up(monitor: &Monitor, local: &LocalIncarnation) {
         .health
         .fail(Check::CaughtUp, "catching up with the shards");
     apply_committed(local).await;
-    repeat_declarations(monitor, local);
+    repeat_declarations(&monitor.cluster, local);
     loop {
         let changed = monitor.cluster.dispatch.incarnations_changed.notified();
         let unknown = monitor
@@ -262,8 +262,8 @@ async fn catch_up(monitor: &Monitor, local: &LocalIncarnation) {
 
 /// Proposes `NodeDown` again for declarations that this process did not see applied. Like those in
 /// `Dispatch::node_down`, they must precede everything that this incarnation proposes for clients.
-fn repeat_declarations(monitor: &Monitor, local: &LocalIncarnation) {
-    let Some(zero) = monitor.cluster.shards.shard(ShardId::ZERO) else {
+fn repeat_declarations(cluster: &Cluster, local: &LocalIncarnation) {
+    let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     let incarnations = zero.overview().incarnations.clone();

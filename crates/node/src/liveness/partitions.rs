@@ -10,6 +10,7 @@ use raft_store::NodeId;
 
 use crate::base::node_list::listed;
 use crate::base::ticks;
+use crate::cluster::Cluster;
 use crate::cluster::disk_speed::{disk_speed, is_stalled};
 use crate::cluster::health::Check;
 use crate::liveness::Monitor;
@@ -21,7 +22,7 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     loop {
         tick.tick().await;
-        let replicas = replicas(&monitor);
+        let replicas = replicas(&monitor.cluster);
         let set = monitor
             .cluster
             .liveness
@@ -45,23 +46,23 @@ pub(super) fn why_partitioned(monitor: &Monitor) -> Option<String> {
     let set = monitor
         .cluster
         .liveness
-        .serving_set(role(monitor), &replicas(monitor));
-    stall(monitor).or_else(|| objection(&set, monitor.cluster.node))
+        .serving_set(role(monitor), &replicas(&monitor.cluster));
+    stall(&monitor.cluster).or_else(|| objection(&set, monitor.cluster.node))
 }
 
 /// Returns what the local replicas show about the cluster.
-pub(super) fn replicas(monitor: &Monitor) -> Replicas {
-    let members = monitor.cluster.members();
+pub(super) fn replicas(cluster: &Cluster) -> Replicas {
+    let members = cluster.members();
     let counted = BTreeSet::from([members.counted().collect()]);
     let mut replicas = Replicas {
         members: members.members.keys().copied().collect(),
-        live: monitor.cluster.live_nodes(),
+        live: cluster.live_nodes(),
         quorums: counted.clone(),
         led_quorums: counted,
         leaders: BTreeSet::new(),
     };
-    for shard in monitor.cluster.shards.iter() {
-        let voter_sets = monitor.cluster.shards.voter_sets(shard.id());
+    for shard in cluster.shards.iter() {
+        let voter_sets = cluster.shards.voter_sets(shard.id());
         if shard.is_leader() {
             replicas.led_quorums.extend(voter_sets.iter().cloned());
         }
@@ -94,26 +95,26 @@ fn report(monitor: &Monitor, set: &ServingSet) {
     let broken_links =
         u8::try_from(monitor.cluster.liveness.broken_links().len()).unwrap_or(u8::MAX);
     gauge!(BROKEN_LINKS).set(f64::from(broken_links));
-    match stall(monitor) {
+    match stall(&monitor.cluster) {
         Some(reason) => monitor.cluster.health.fail(Check::Fsync, &reason),
         None => monitor.cluster.health.pass(Check::Fsync),
     }
-    match problem(monitor, set) {
+    match problem(&monitor.cluster, set) {
         Some(reason) => monitor.cluster.health.fail(Check::Reachability, &reason),
         None => monitor.cluster.health.pass(Check::Reachability),
     }
 }
 
-fn stall(monitor: &Monitor) -> Option<String> {
-    is_stalled(&monitor.cluster).then(|| "a Raft log write is stalled: check the disk".to_owned())
+fn stall(cluster: &Cluster) -> Option<String> {
+    is_stalled(cluster).then(|| "a Raft log write is stalled: check the disk".to_owned())
 }
 
 /// Returns the reason why clients should not be sent to this node, if any.
-fn problem(monitor: &Monitor, set: &ServingSet) -> Option<String> {
-    if monitor.cluster.liveness.is_outside(monitor.cluster.node) && !is_stalled(&monitor.cluster) {
-        return objection(set, monitor.cluster.node);
+fn problem(cluster: &Cluster, set: &ServingSet) -> Option<String> {
+    if cluster.liveness.is_outside(cluster.node) && !is_stalled(cluster) {
+        return objection(set, cluster.node);
     }
-    let leader = monitor.cluster.liveness.unreachable_leader()?;
+    let leader = cluster.liveness.unreachable_leader()?;
     Some(format!(
         "cannot reach node {leader}, which leads a shard: writes to that shard cannot complete"
     ))

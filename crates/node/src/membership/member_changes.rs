@@ -60,7 +60,7 @@ impl Membership {
                 self.cluster
                     .dispatch
                     .routes
-                    .until(|| upgrade::version(self).active >= SERVING_VERSION_MIN)
+                    .until(|| upgrade::version(&self.cluster).active >= SERVING_VERSION_MIN)
                     .await;
                 let command = [set_members(table.change, next)];
                 if let Ok(responses) = self

@@ -22,6 +22,7 @@ use liveness::Seen;
 use raft_store::{Command, Member, MemberTable, NodeId, SetMembers, ShardId};
 
 use crate::base::ticks;
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::visibility::members_seen;
 use crate::membership::Membership;
@@ -176,7 +177,7 @@ async fn leave(membership: &Arc<Membership>) {
                 .cluster
                 .dispatch
                 .incarnation()
-                .filter(|_| may_retire(membership))
+                .filter(|_| may_retire(&membership.cluster))
             {
                 let (node, incarnation) = (local.id.node, local.id.incarnation);
                 let command = [Command::NodeDown { node, incarnation }];
@@ -192,12 +193,8 @@ async fn leave(membership: &Arc<Membership>) {
     }
 }
 
-fn may_retire(membership: &Membership) -> bool {
-    !membership
-        .cluster
-        .members()
-        .counted()
-        .any(|node| node == membership.cluster.node)
+fn may_retire(cluster: &Cluster) -> bool {
+    !cluster.members().counted().any(|node| node == cluster.node)
 }
 
 impl Membership {

@@ -18,9 +18,9 @@ use raft_store::{
 use tokio::time::sleep;
 
 use crate::base::ticks;
-use crate::cluster::Reminder;
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::cluster::proposal::propose_as_leader;
+use crate::cluster::{Cluster, Reminder};
 use crate::membership::{Membership, join};
 use crate::metrics::MEMBER_REPLACEMENTS_TOTAL;
 
@@ -70,7 +70,7 @@ pub(crate) async fn detect_duplicate_node(membership: Arc<Membership>) {
         .shards
         .introduction(membership.cluster.node);
     let is_twin = |who: &Introduction| {
-        who.node == own.node && who.replica == own.replica && is_related(&membership, who)
+        who.node == own.node && who.replica == own.replica && is_related(&membership.cluster, who)
     };
     if response.who.as_ref().is_ok_and(is_twin)
         && let Some(reason) = objection(&own, None, &[response], None, join::date)
@@ -81,9 +81,9 @@ pub(crate) async fn detect_duplicate_node(membership: Arc<Membership>) {
 }
 
 /// Returns whether a node may belong to this cluster. A reused address can lead to another cluster.
-fn is_related(membership: &Membership, who: &Introduction) -> bool {
+fn is_related(cluster: &Cluster, who: &Introduction) -> bool {
     let ids = [
-        &membership.cluster.shards.history().provenance(),
+        &cluster.shards.history().provenance(),
         &who.history.provenance,
     ]
     .map(|of| of.history().map(|history| history.id));
@@ -106,8 +106,8 @@ pub(crate) async fn run(membership: Arc<Membership>, peer: NodeId) {
             () = membership.cluster.shards.dialer().hinted(peer) => {}
         }
         match problem(&membership, peer).await {
-            Some(problem) => state.record_missing(&membership, &problem),
-            None => state.record_found(&membership),
+            Some(problem) => state.record_missing(&membership.cluster, &problem),
+            None => state.record_found(&membership.cluster),
         }
         state.redial(&membership).await;
         sleep(PROBE_DELAY).await;
@@ -164,14 +164,14 @@ async fn problem(membership: &Membership, peer: NodeId) -> Option<String> {
             .reports
             .record_format(peer, who.batch_format, directory);
         if who.joins {
-            admit(membership, who.replica).await;
+            admit(&membership.cluster, who.replica).await;
         }
     }
     if migration::is_unsupported(&response) {
         return Some("runs a release before 0.2.0: upgrade its binary".to_owned());
     }
     let problem = response.problem(&own, peer);
-    if problem.is_some() && has_moved(membership, peer, &own).await {
+    if problem.is_some() && has_moved(&membership.cluster, peer, &own).await {
         return None;
     }
     problem.or_else(|| {
@@ -222,29 +222,24 @@ fn observe(
 
 /// Returns whether the peer responds at its address in `cluster.peers` instead. If so, that address
 /// is used from now on.
-async fn has_moved(membership: &Membership, peer: NodeId, own: &Introduction) -> bool {
-    let configured = membership
-        .cluster
+async fn has_moved(cluster: &Cluster, peer: NodeId, own: &Introduction) -> bool {
+    let configured = cluster
         .config
         .cluster
         .peers
         .iter()
         .find(|listed| listed.id == peer.0);
-    let addresses = membership
-        .cluster
+    let addresses = cluster
         .address_of(peer)
         .zip(configured.map(|listed| listed.address.to_string()));
     let Some((listed, address)) = addresses.filter(|(listed, address)| listed != address) else {
         return false;
     };
-    let (dialer, history) = (
-        membership.cluster.shards.dialer(),
-        membership.cluster.shards.history(),
-    );
+    let (dialer, history) = (cluster.shards.dialer(), cluster.shards.history());
     // Ignore a stale process that was left running when the peer moved.
     let is_peer = |who: Introduction| match history.relation(&own.history.voters, &who) {
         Relation::Empty => who.node == peer,
-        Relation::Same => who.node == peer && membership.cluster.shards.is_current(who.replica),
+        Relation::Same => who.node == peer && cluster.shards.is_current(who.replica),
         Relation::OtherCluster | Relation::Diverged => false,
     };
     if !IdentifyClient::new(dialer, &address)
@@ -256,10 +251,7 @@ async fn has_moved(membership: &Membership, peer: NodeId, own: &Introduction) ->
     }
     tracing::warn!(%peer, listed, address, "peer has moved; using its cluster.peers address");
     dialer.found_at(peer, listed, address);
-    membership
-        .cluster
-        .dispatch
-        .set_members(membership.cluster.members());
+    cluster.dispatch.set_members(cluster.members());
     true
 }
 
@@ -291,12 +283,12 @@ impl ProbeState {
         membership.cluster.reports.record_connect_error(peer, error);
     }
 
-    fn record_missing(&mut self, membership: &Membership, problem: &str) {
+    fn record_missing(&mut self, cluster: &Cluster, problem: &str) {
         let since = *self.missing_since.get_or_insert_with(Instant::now);
         if since.elapsed() >= WARN_DELAY && self.reminder.is_due() {
             tracing::warn!(
                 peer = %self.peer,
-                address = membership.cluster.address_of(self.peer),
+                address = cluster.address_of(self.peer),
                 for_s = since.elapsed().as_secs(),
                 reason = format!("node {} {problem}", self.peer),
                 "peer is unavailable"
@@ -304,9 +296,9 @@ impl ProbeState {
         }
     }
 
-    fn record_found(&mut self, membership: &Membership) {
+    fn record_found(&mut self, cluster: &Cluster) {
         if self.reminder.was_due() {
-            let address = membership.cluster.address_of(self.peer);
+            let address = cluster.address_of(self.peer);
             tracing::info!(peer = %self.peer, address, "peer is available again");
         }
         self.missing_since = None;
@@ -316,9 +308,9 @@ impl ProbeState {
 
 /// Replaces a node's lost log with its new one, if this node leads shard 0. The shard leaders then
 /// replicate their data to it.
-async fn admit(membership: &Membership, replica: ReplicaId) {
+async fn admit(cluster: &Cluster, replica: ReplicaId) {
     let node = replica.node();
-    let zero = membership.cluster.shards.shard(ShardId::ZERO);
+    let zero = cluster.shards.shard(ShardId::ZERO);
     let Some(zero) = zero.filter(|zero| zero.is_leader()) else {
         return;
     };
@@ -333,8 +325,8 @@ async fn admit(membership: &Membership, replica: ReplicaId) {
         replica,
         unix_s: now.map_or(0, |now| now.as_secs()),
     };
-    propose_as_leader(&membership.cluster, ShardId::ZERO, &[command]).await;
-    if membership.cluster.shards.replica_of(node) == replica {
+    propose_as_leader(cluster, ShardId::ZERO, &[command]).await;
+    if cluster.shards.replica_of(node) == replica {
         counter!(MEMBER_REPLACEMENTS_TOTAL).increment(1);
         tracing::warn!(
             peer = %node,

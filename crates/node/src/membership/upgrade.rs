@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
+use crate::cluster::Cluster;
 use crate::cluster::change_error::ChangeError;
 use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::membership::Membership;
@@ -68,9 +69,9 @@ pub(crate) fn due_version(membership: &Membership) -> u32 {
 }
 
 /// Returns the commands that raise the version of shard 0 and commit the cluster ID with it.
-pub(crate) fn raise(membership: &Membership, version: u32) -> Vec<Command> {
+pub(crate) fn raise(cluster: &Cluster, version: u32) -> Vec<Command> {
     let mut commands = vec![Command::RaiseVersion { version }];
-    let zero = membership.cluster.shards.shard(ShardId::ZERO);
+    let zero = cluster.shards.shard(ShardId::ZERO);
     let Some(zero) = zero else {
         return commands;
     };
@@ -78,21 +79,17 @@ pub(crate) fn raise(membership: &Membership, version: u32) -> Vec<Command> {
         let reported = |peer| {
             (
                 peer,
-                membership
-                    .cluster
-                    .reports
-                    .directory(peer)
-                    .unwrap_or(DirectoryId::ANY),
+                cluster.reports.directory(peer).unwrap_or(DirectoryId::ANY),
             )
         };
-        let peers = membership.cluster.peers().into_iter().map(reported);
+        let peers = cluster.peers().into_iter().map(reported);
         History {
-            directories: peers.chain([(membership.cluster.node, own)]).collect(),
+            directories: peers.chain([(cluster.node, own)]).collect(),
             first_version: version,
             ..History::new(Origin::Upgrade)
         }
     };
-    let history = match membership.cluster.shards.history().provenance() {
+    let history = match cluster.shards.history().provenance() {
         Provenance::Known(history) => history,
         Provenance::Pending(own) => upgraded(own),
         Provenance::Unknown => upgraded(DirectoryId::ANY),
@@ -151,11 +148,11 @@ impl Membership {
     /// # Errors
     /// A member runs an earlier release or is down, or there is no majority.
     pub(crate) async fn finalize_upgrade(&self, force: bool) -> Result<(), ChangeError> {
-        let silent = match version(self).next {
+        let silent = match version(&self.cluster).next {
             Some(_) if !force => self.silent_peers().await,
             _ => Vec::new(),
         };
-        let waits_for = version(self).waits_for;
+        let waits_for = version(&self.cluster).waits_for;
         let fresh = self.cluster.config.cluster.node_down_after;
         let runs = |peer: &NodeId| {
             self.cluster.liveness.reachability.reaches(*peer)
@@ -177,11 +174,11 @@ impl Membership {
             let is_raised =
                 |shard: &raft_store::Shard| shard.overview().cluster_version >= BATCH_FORMAT;
             while !self.cluster.shards.iter().all(is_raised) {
-                if version(self).next.is_some() {
+                if version(&self.cluster).next.is_some() {
                     // Ignore a failure: the loop retries until there is a quorum.
                     drop(
                         self.cluster
-                            .propose_idempotent(ShardId::ZERO, &raise(self, BATCH_FORMAT))
+                            .propose_idempotent(ShardId::ZERO, &raise(&self.cluster, BATCH_FORMAT))
                             .await,
                     );
                 }
@@ -217,18 +214,15 @@ impl Version {
 }
 
 /// Returns the cluster version as known to this node.
-pub(crate) fn version(membership: &Membership) -> Version {
-    let active = membership.cluster.version();
+pub(crate) fn version(cluster: &Cluster) -> Version {
+    let active = cluster.version();
     let next = (active < BATCH_FORMAT).then_some(BATCH_FORMAT);
-    let fresh = membership.cluster.config.cluster.node_down_after;
+    let fresh = cluster.config.cluster.node_down_after;
     let reads_next = |peer| {
-        let format = membership
-            .cluster
-            .reports
-            .common_format([peer].into_iter(), fresh);
+        let format = cluster.reports.common_format([peer].into_iter(), fresh);
         next.is_none_or(|next| format >= next)
     };
-    let peers = membership.cluster.peers().into_iter();
+    let peers = cluster.peers().into_iter();
     Version {
         active,
         next,

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raft_store::ConnectionId;
 
 use crate::base::ticks::{self, Rest};
+use crate::cluster::Cluster;
 use crate::cluster::health::Check;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
@@ -88,7 +89,8 @@ pub(crate) async fn watch(resources: Arc<Resources>) {
                 for (id, mailbox) in turn {
                     publishers.extend(mailbox.progress.publishing().map(|mark| (*id, mark)));
                     subscribers.extend(
-                        backlog_mark(&resources, local, *id, mailbox).map(|mark| (*id, mark)),
+                        backlog_mark(&resources.cluster, local, *id, mailbox)
+                            .map(|mark| (*id, mark)),
                     );
                 }
                 spent += began.elapsed();
@@ -108,7 +110,7 @@ pub(crate) async fn watch(resources: Arc<Resources>) {
 /// Returns a mark if a connection is due a message and its session has one. The position of the
 /// oldest message in flight shows the progress of messages that are dropped instead of sent.
 fn backlog_mark(
-    resources: &Resources,
+    cluster: &Cluster,
     local: &LocalIncarnation,
     connection: ConnectionId,
     mailbox: &Mailbox,
@@ -118,10 +120,7 @@ fn backlog_mark(
     if !is_hosted {
         return Some((mark, None));
     }
-    let shard = resources
-        .cluster
-        .shards
-        .shard(resources.cluster.shard_of(&client_id))?;
+    let shard = cluster.shards.shard(cluster.shard_of(&client_id))?;
     shard.with_machine(|machine| {
         let has_unsent = machine.backlog_len(&client_id) > mailbox.traffic.in_flight();
         has_unsent.then(|| (mark, machine.oldest_in_flight(&client_id)))

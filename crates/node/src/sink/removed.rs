@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::admin::query::Cluster;
+use crate::admin::query::Queries;
 use crate::api::nodes::Node;
 use crate::base::ticks;
 use crate::broker::Broker;
@@ -15,7 +15,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Retires a queue once every member has reported that it lacks the sink. A member that does not respond
 /// may have it. A node that gets the sink later reverses this. Never returns.
 pub(super) async fn retire_queues(broker: Arc<Broker>) {
-    let cluster = Cluster::new(Arc::clone(&broker));
+    let queries = Queries::new(Arc::clone(&broker));
     loop {
         ticks::pause(CHECK_INTERVAL).await;
         for (name, queue) in Queue::unconfigured(&broker.cluster) {
@@ -25,7 +25,7 @@ pub(super) async fn retire_queues(broker: Arc<Broker>) {
                 continue;
             };
             let has_sink = |node: &Node| node.sinks.iter().any(|sink| sink.name == name);
-            if !cluster.may_any_node(has_sink).await && queue.retire(&stored).await.is_ok() {
+            if !queries.may_any_node(has_sink).await && queue.retire(&stored).await.is_ok() {
                 tracing::warn!(
                     name,
                     "no node has this sink any longer; its queue takes no further messages"

@@ -46,7 +46,7 @@ use session::group::{
 use session::{Body, DropCause};
 
 use self::borrowers::HostedBorrower;
-pub use self::grace::Debtor;
+pub use self::grace::MemberWithLoans;
 pub(super) use self::queues::Bounded;
 use self::queues::{Backlogs, GroupQueue};
 use self::reports::Connections;
@@ -84,7 +84,7 @@ pub(super) struct Lending {
     /// The rows whose stored value is out of date, except for jobs that were never saved.
     changed: BTreeSet<LendingKey>,
     /// The number of loans to other shards since this replica was loaded.
-    loans_away: u64,
+    remote_loan_count: u64,
 }
 
 impl Machine {
@@ -110,7 +110,7 @@ impl Machine {
             | GroupCommand::Declare(..)
             | GroupCommand::Report(..)
             | GroupCommand::TakeReports { .. }
-            | GroupCommand::Bury { .. } => self.is_lender(),
+            | GroupCommand::DeadLetter { .. } => self.is_lender(),
             GroupCommand::Enroll(_)
             | GroupCommand::ReportsTaken(_)
             | GroupCommand::WithdrawDeclines(_)
@@ -155,7 +155,7 @@ impl Machine {
                 epoch,
                 group,
             } => self.return_jobs(&client_id, epoch, &group, effects),
-            GroupCommand::Bury {
+            GroupCommand::DeadLetter {
                 group,
                 position,
                 message,
@@ -263,7 +263,7 @@ impl Machine {
             self.bodies.prefetch(loan.job.body.id);
             effects.extend(self.loan_effect(member, loan));
         } else if member.shard != self.shard.0 {
-            self.lending.loans_away = self.lending.loans_away.wrapping_add(1);
+            self.lending.remote_loan_count = self.lending.remote_loan_count.wrapping_add(1);
         } else if let Some(client_id) = self
             .lending
             .lender

@@ -79,7 +79,7 @@ pub enum GroupCommand {
         group: Group,
     },
     /// Shard 0: atomically removes a dead job and forwards its dead letter.
-    Bury {
+    DeadLetter {
         /// The group of the job.
         group: Group,
         /// Its position.

@@ -8,7 +8,7 @@ use raft_store::{Machine, Shard};
 use super::{MIB, warning};
 use crate::api::alerts::{Alert, AlertName};
 use crate::base::printable::shortened;
-use crate::broker::Broker;
+use crate::cluster::Cluster;
 
 /// A queue is large from this fraction of the disk share on. The share falls as the queue grows, so
 /// a single queue is then halfway to its limit.
@@ -26,9 +26,9 @@ struct Large {
 }
 
 /// Returns an alert for each of the largest queues, while disk space limits them.
-pub(super) async fn alerts(broker: &Broker) -> Vec<Alert> {
+pub(super) async fn alerts(cluster: &Cluster) -> Vec<Alert> {
     let mut largest = Vec::new();
-    for shard in broker.cluster.shards.iter() {
+    for shard in cluster.shards.iter() {
         add_largest(shard, &mut largest).await;
     }
     let alert = |Large {

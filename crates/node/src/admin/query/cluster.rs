@@ -39,7 +39,7 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// Queries the members of the cluster.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct Queries {
     /// This node, which is queried directly instead of over the network.
     pub(crate) broker: Arc<Broker>,
     peers: PerPeer<QueryClient<PeerChannel>>,
@@ -99,7 +99,7 @@ pub(crate) struct Steps {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Unreachable(pub(crate) NodeId);
 
-impl Cluster {
+impl Queries {
     /// Creates the client. It connects to each peer on first use.
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         let peers = PerPeer::new(broker.cluster.shards.dialer(), |_, channel| {
@@ -232,7 +232,7 @@ impl Cluster {
         request: TrailRequest,
     ) -> Result<Vec<TrailStep>, Unreachable> {
         if node == self.broker.cluster.node {
-            return Ok(steps(&self.broker, &request));
+            return Ok(steps(&self.broker.cluster, &request));
         }
         let mut peer = self.peer(node)?;
         match timeout(RESPONSE_TIMEOUT, peer.trail(request)).await {
@@ -344,7 +344,7 @@ impl Cluster {
             .and_then(|shard| shard.leader())
             .ok_or(TransferFailure::NoLeader(shard))?;
         if leader == self.broker.cluster.node {
-            return transfer(&self.broker, shard, to).await;
+            return transfer(&self.broker.cluster, shard, to).await;
         }
         let unreachable = || TransferFailure::LeaderUnreachable { leader, shard };
         let mut peer = self.peer(leader).map_err(|Unreachable(_)| unreachable())?;
@@ -416,7 +416,7 @@ impl Cluster {
         let members = self.broker.cluster.members();
         let queries = members.members.keys().map(|node| async move {
             if *node == self.broker.cluster.node {
-                return (*node, Some(login_sources(&self.broker, users)));
+                return (*node, Some(login_sources(&self.broker.cluster, users)));
             }
             let Some(mut peer) = self.peer(*node).ok().filter(|_| live.contains_key(node)) else {
                 return (*node, None);

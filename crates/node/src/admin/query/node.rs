@@ -11,12 +11,13 @@ use crate::api::nodes::{
     Certificate, Crl, Disk, DrainStage, Link, Memory, Node, ReplicaHash, ReplicaStatus,
 };
 use crate::api::probes::Check;
+use crate::authentication::Authentication;
 use crate::base::file_system::FileSystem;
 use crate::base::timestamp::rfc_3339;
 use crate::base::{clock, memory, version};
 use crate::broker::Broker;
 use crate::cluster::health::CheckReport;
-use crate::cluster::statistics;
+use crate::cluster::{Cluster, statistics};
 use crate::config::Config;
 use crate::connectors::{bridges, sinks};
 use crate::membership::drain::Stage;
@@ -37,7 +38,7 @@ pub(super) fn report(broker: &Broker) -> Node {
     Node {
         id: broker.cluster.node.0,
         name: broker.config.node.name.clone(),
-        address: address(broker),
+        address: address(&broker.cluster),
         admin_port: Some(broker.config.admin.bind.port()),
         version: version::VERSION.to_owned(),
         revision: version::REVISION.to_owned(),
@@ -102,9 +103,9 @@ impl From<Stage> for DrainStage {
 }
 
 /// Returns `cluster.advertise` if it is set, and otherwise this node's address in the member list.
-fn address(broker: &Broker) -> Option<String> {
-    let advertised = broker.config.cluster.advertise.as_ref();
-    let listed = || broker.cluster.address_of(broker.cluster.node);
+fn address(cluster: &Cluster) -> Option<String> {
+    let advertised = cluster.config.cluster.advertise.as_ref();
+    let listed = || cluster.address_of(cluster.node);
     advertised.map(ToString::to_string).or_else(listed)
 }
 
@@ -119,16 +120,15 @@ fn certificates(broker: &Broker) -> Vec<Certificate> {
                 listener: listener.to_owned(),
                 not_after: rfc_3339(SystemTime::UNIX_EPOCH + since_epoch),
                 expires_in_s: expires.saturating_sub(now),
-                crls: crls(broker, listener, now),
+                crls: crls(&broker.authentication, listener, now),
                 other: UnknownFields::new(),
             }
         })
         .collect()
 }
 
-fn crls(broker: &Broker, listener: &str, now_s: i64) -> Option<Vec<Crl>> {
-    let crls = broker
-        .authentication
+fn crls(authentication: &Authentication, listener: &str, now_s: i64) -> Option<Vec<Crl>> {
+    let crls = authentication
         .tls
         .crls(listener)
         .into_iter()

@@ -13,6 +13,7 @@ use crate::connection::wire::{self, Wire};
 use crate::delivery::mailbox::Mailbox;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
+use crate::resources::Resources;
 use crate::resources::overload::{Paced, SessionKind, Ticket, TooLate};
 use crate::transport::Origin;
 
@@ -34,7 +35,7 @@ pub(super) async fn wait_for_rate(
     // Clients that will be rejected must not delay those that can drain a backlog. A node that is
     // not serving yet may not know their sessions.
     if broker.resources.is_under_pressure() && broker.cluster.serving().is_some() {
-        check_pressure(broker, connect, origin).map_err(Failure::Refused)?;
+        check_pressure(&broker.resources, connect, origin).map_err(Failure::Refused)?;
     }
     let admitted = match broker.resources.overload.connects.join() {
         Ticket::Admitted => return Ok(()),
@@ -74,11 +75,11 @@ pub(in crate::connection) async fn wait_for_slot(
 /// Checks that a CONNECT does not create a session for which a resource is short. The sessions of
 /// bridges are exempt, because the configuration bounds them.
 pub(super) fn check_pressure(
-    broker: &Broker,
+    resources: &Resources,
     connect: &Connect,
     origin: &Origin,
 ) -> Result<(), Refused> {
-    if origin.is_bridge || !broker.resources.is_under_pressure() {
+    if origin.is_bridge || !resources.is_under_pressure() {
         return Ok(());
     }
     let is_persistent = match connect.version {
@@ -92,42 +93,38 @@ pub(super) fn check_pressure(
     };
     let client_id = ClientId::new(connect.client_id.as_str()).ok();
     if let Some(will) = &connect.will {
-        broker
-            .resources
-            .admit_will(client_id.as_ref(), &will.message)?;
+        resources.admit_will(client_id.as_ref(), &will.message)?;
     }
-    broker
-        .resources
-        .admit_under_pressure(client_id.as_ref(), kind)
+    resources.admit_under_pressure(client_id.as_ref(), kind)
 }
 
 /// While memory is exhausted, admits an authenticated client only if it shrinks the state.
 pub(super) fn reserve(
-    broker: &Broker,
+    resources: &Resources,
     connect: &Connect,
     origin: &Origin,
     mailbox: &Arc<Mailbox>,
 ) -> Result<(), Refused> {
-    if origin.is_bridge || !broker.resources.is_under_pressure() {
+    if origin.is_bridge || !resources.is_under_pressure() {
         return Ok(());
     }
     let client_id = ClientId::new(connect.client_id.as_str());
     let Ok(client_id) = client_id else {
-        return broker
-            .resources
-            .admit_under_pressure(None, SessionKind::Transient);
+        return resources.admit_under_pressure(None, SessionKind::Transient);
     };
-    broker
-        .resources
-        .admit_to_reserve(&client_id, connect.clean_start, mailbox)
+    resources.admit_to_reserve(&client_id, connect.clean_start, mailbox)
 }
 
 /// Returns the number of subscriptions of the session that the CONNECT discards, if it discards one.
-pub(super) fn discarded(broker: &Broker, connect: &Connect, client_id: &ClientId) -> Option<usize> {
+pub(super) fn discarded(
+    resources: &Resources,
+    connect: &Connect,
+    client_id: &ClientId,
+) -> Option<usize> {
     if !connect.clean_start {
         return None;
     }
-    broker.resources.subscriptions_to_discard(client_id)
+    resources.subscriptions_to_discard(client_id)
 }
 
 /// Completes if the client closes the connection without having sent anything after CONNECT. A

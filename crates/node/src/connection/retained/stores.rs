@@ -4,7 +4,7 @@ use codec::{Message, PacketId};
 use raft_store::{Command, model::command};
 
 use crate::connection::Connection;
-use crate::connection::pending::ParkedPublish;
+use crate::connection::pending::StoringPublish;
 use crate::metrics::causes::LossCause;
 
 impl Connection {
@@ -23,7 +23,7 @@ impl Connection {
             message: self.broker.cluster.to_retain(&message),
             limits: self.broker.cluster.retained_limits(),
         });
-        self.parked.begin(ParkedPublish {
+        self.storing.begin(StoringPublish {
             tag,
             packet_id,
             message,
@@ -36,21 +36,21 @@ impl Connection {
 
     /// Handles the shard's response: the stored version, or `None` if the retained store is full.
     pub(in crate::connection) fn on_retained_response(&mut self, tag: u64, version: Option<u64>) {
-        self.parked.record_response(tag, version);
+        self.storing.record_response(tag, version);
         // Shards respond in any order, but subscribers must see the publisher's order.
-        while let Some((parked, version)) = self.parked.pop_completed() {
-            let ParkedPublish {
+        while let Some((storing, version)) = self.storing.pop_completed() {
+            let StoringPublish {
                 packet_id,
                 message,
                 since,
                 rejected_after,
                 ..
-            } = parked;
+            } = storing;
             if version.is_some() {
                 let pass = std::mem::replace(&mut self.arrived, since);
                 self.forward(packet_id, message, version);
                 self.arrived = pass;
-                if let (Some(newest), Some(_)) = (&mut self.parked.newest, packet_id) {
+                if let (Some(newest), Some(_)) = (&mut self.storing.newest, packet_id) {
                     newest.tag = self.requests.last_tag;
                 }
             } else {

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use codec::{ClientId, Message, Utf8};
 use raft_store::model::command::Targets;
 use raft_store::{
-    Command, DEAD_LETTER_ORIGIN, DeadJob, Debtor, Feature, GroupCommand, Machine, Response, Shard,
-    ShardId, group_queue_id,
+    Command, DEAD_LETTER_ORIGIN, DeadJob, Feature, GroupCommand, Machine, MemberWithLoans,
+    Response, Shard, ShardId, group_queue_id,
 };
 use session::group::Death;
 
 use super::grace::Grace;
 use crate::base::ticks::{self, Rest};
+use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::outbox_targets;
@@ -34,7 +35,7 @@ const LETTERS_MAX: usize = 256;
 const LETTER_BYTES_MAX: usize = 1 << 20;
 
 /// The grace of each member with jobs, and the member's state when it was last found to have none to return.
-type Graces = BTreeMap<ClientId, (Grace, Option<Debtor>)>;
+type Graces = BTreeMap<ClientId, (Grace, Option<MemberWithLoans>)>;
 
 /// Runs the duties while this node leads the shard, until the node stops.
 pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
@@ -56,8 +57,8 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
             ticks::pause(POLL_INTERVAL).await;
             continue;
         };
-        let mut commands = returns(&jobs, replica, &mut graces);
-        commands.extend(burials(&jobs, &local, replica));
+        let mut commands = returns(&jobs.cluster, replica, &mut graces);
+        commands.extend(dead_letter_commands(&jobs.cluster, &local, replica));
         if replica
             .with_machine(Machine::lending_deadline)
             .is_some_and(|at| at <= replica.leader_time())
@@ -80,20 +81,20 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
 /// Returns the commands for the members whose grace has ended. A job returns if another member is connected,
 /// or if the job keeps failing and can become a dead letter. Otherwise the member keeps its jobs, and gets
 /// them again under their packet IDs.
-fn returns(jobs: &Jobs, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
-    let Some(zero) = jobs.cluster.shards.shard(ShardId::ZERO) else {
+fn returns(cluster: &Cluster, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
+    let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
     let (mut known, now, mut commands) = (std::mem::take(graces), Instant::now(), Vec::new());
-    for debtor in replica.with_machine(Machine::hosted_debtors) {
-        let Debtor {
+    for debtor in replica.with_machine(Machine::hosted_members_with_loans) {
+        let MemberWithLoans {
             client_id, epoch, ..
         } = debtor.clone();
         let (before, finished) = known.remove(&client_id).unzip();
         let grace = Grace::after(before, &debtor, now);
         let mut is_finished = finished.flatten().as_ref() == Some(&debtor);
         if !is_finished
-            && grace.has_ended(jobs.cluster.config.mqtt.shared_grace, now)
+            && grace.has_ended(cluster.config.mqtt.shared_grace, now)
             && commands.len() < RETURNS_MAX
         {
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
@@ -121,10 +122,14 @@ fn returns(jobs: &Jobs, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
 }
 
 fn is_burial(command: &Command) -> bool {
-    matches!(command, Command::Group(it) if matches!(**it, GroupCommand::Bury { .. }))
+    matches!(command, Command::Group(it) if matches!(**it, GroupCommand::DeadLetter { .. }))
 }
 
-fn burials(jobs: &Jobs, local: &LocalIncarnation, replica: &Shard) -> Vec<Command> {
+fn dead_letter_commands(
+    cluster: &Cluster,
+    local: &LocalIncarnation,
+    replica: &Shard,
+) -> Vec<Command> {
     let (mut commands, mut bytes) = (Vec::new(), 0_usize);
     for dead in replica.with_machine(|it| it.dead_jobs(LETTERS_MAX)) {
         let Some((stored, publisher)) = replica.message(dead.body).zip(group_queue_id(&dead.group))
@@ -132,7 +137,7 @@ fn burials(jobs: &Jobs, local: &LocalIncarnation, replica: &Shard) -> Vec<Comman
             continue;
         };
         let mut message = dead_letter(&stored.message, &dead);
-        jobs.cluster.stamp(&mut message, &publisher, || None);
+        cluster.stamp(&mut message, &publisher, || None);
         let routes = local.routes.route(&publisher, &message);
         let targets = Targets {
             shards: routes.shards,
@@ -141,7 +146,7 @@ fn burials(jobs: &Jobs, local: &LocalIncarnation, replica: &Shard) -> Vec<Comman
         };
         bytes = bytes.saturating_add(message.memory_bytes());
         commands.push(
-            GroupCommand::Bury {
+            GroupCommand::DeadLetter {
                 group: dead.group,
                 position: dead.position,
                 message,

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_store::{Debtor, Epoch};
+use raft_store::{Epoch, MemberWithLoans};
 
 /// What a leader has observed of a member's oldest job.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +18,7 @@ pub(super) struct Grace {
 
 impl Grace {
     /// Continues the last observation, or starts another.
-    pub(super) fn after(before: Option<Self>, debtor: &Debtor, now: Instant) -> Self {
+    pub(super) fn after(before: Option<Self>, debtor: &MemberWithLoans, now: Instant) -> Self {
         // While the member is offline, its oldest job changes only because a part of its jobs has returned.
         let is_same = |it: &Self| {
             it.position == debtor.oldest || (!debtor.is_connected && it.epoch == debtor.epoch)
@@ -36,7 +36,7 @@ impl Grace {
     }
 
     /// Returns whether the member has reconnected with the job.
-    pub(super) fn was_resumed(&self, debtor: &Debtor) -> bool {
+    pub(super) fn was_resumed(&self, debtor: &MemberWithLoans) -> bool {
         self.epoch != debtor.epoch
     }
 
@@ -58,7 +58,7 @@ mod tests {
         let (start, mut grace) = (Instant::now(), None);
         (0..100).find(|second| {
             let (epoch, is_connected, oldest) = member(*second);
-            let debtor = Debtor {
+            let debtor = MemberWithLoans {
                 client_id: ClientId::new("c").unwrap(),
                 epoch: Epoch(epoch),
                 is_connected,

@@ -12,6 +12,7 @@ use super::wait::Wait;
 use crate::api::UnknownFields;
 use crate::api::groups::{GroupMember, MemberState};
 use crate::base::ticks;
+use crate::cluster::Cluster;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::registry::LocalMember;
@@ -33,7 +34,7 @@ pub(crate) async fn watch(jobs: Arc<Jobs>) {
         let mut members = Vec::new();
         // Without a lease, acknowledgements may wait unread.
         if let Some(local) = jobs.cluster.serving() {
-            members = local_members(&jobs, &local);
+            members = local_members(&jobs.cluster, &local);
             let mut late = Vec::new();
             for member in &members {
                 let now = Instant::now();
@@ -50,14 +51,14 @@ pub(crate) async fn watch(jobs: Arc<Jobs>) {
                 }
                 known.insert(member.connection, wait);
             }
-            disconnect(&jobs, &late);
+            disconnect(&jobs.cluster, &late);
         }
         let (stalled, others): (Vec<_>, Vec<_>) = members
             .iter()
             .partition(|member| member.mailbox.member.is_stalled());
         count::groups::stalled_members(stalled.iter().map(|member| member.groups.len()).sum());
         let stalled_first = stalled.into_iter().chain(others);
-        let memberships = stalled_first.flat_map(|member| describe(&jobs, member));
+        let memberships = stalled_first.flat_map(|member| describe(&jobs.cluster, member));
         *jobs.groups.members.lock() = first_memberships(memberships);
     }
 }
@@ -76,14 +77,14 @@ fn first_memberships(memberships: impl Iterator<Item = GroupMember>) -> Vec<Grou
 }
 
 /// Returns the connections of this node that are members of a group, or have left it and still have jobs.
-fn local_members(jobs: &Jobs, local: &LocalIncarnation) -> Vec<LocalMember> {
+fn local_members(cluster: &Cluster, local: &LocalIncarnation) -> Vec<LocalMember> {
     let mut members = local.registry.shared_members();
-    let zero = jobs.cluster.shards.shard(ShardId::ZERO);
+    let zero = cluster.shards.shard(ShardId::ZERO);
     for (client_id, groups) in zero
         .map(|it| it.with_machine(Machine::departed_clients))
         .unwrap_or_default()
     {
-        let shard = jobs.cluster.shards.shard(jobs.cluster.shard_of(&client_id));
+        let shard = cluster.shards.shard(cluster.shard_of(&client_id));
         let holder =
             shard.and_then(|shard| shard.with_machine(|it| it.session_view(&client_id))?.holder);
         if let Some(Holder {
@@ -124,9 +125,8 @@ fn set_stalled(member: &LocalMember, is_stalled: bool) {
 
 /// Disconnects the members that have exceeded the timeout, as far as shard 0 can do without them. Its log
 /// orders the stalls on all nodes, so the last member of a group to stall finds the others stalled.
-fn disconnect(jobs: &Jobs, late: &[&LocalMember]) {
-    let Some(zero) = jobs
-        .cluster
+fn disconnect(cluster: &Cluster, late: &[&LocalMember]) {
+    let Some(zero) = cluster
         .shards
         .shard(ShardId::ZERO)
         .filter(|_| !late.is_empty())
@@ -134,7 +134,7 @@ fn disconnect(jobs: &Jobs, late: &[&LocalMember]) {
         return;
     };
     let is_lasting = |client_id: &&ClientId| {
-        let shard = jobs.cluster.shards.shard(jobs.cluster.shard_of(client_id));
+        let shard = cluster.shards.shard(cluster.shard_of(client_id));
         shard.is_some_and(|shard| shard.with_machine(|it| it.has_lasting_session(client_id)))
     };
     let lasting = late
@@ -154,7 +154,7 @@ fn disconnect(jobs: &Jobs, late: &[&LocalMember]) {
     }
 }
 
-fn describe(jobs: &Jobs, member: &LocalMember) -> impl Iterator<Item = GroupMember> {
+fn describe(cluster: &Cluster, member: &LocalMember) -> impl Iterator<Item = GroupMember> {
     let load = &member.mailbox.member;
     let groups = member
         .groups
@@ -168,7 +168,7 @@ fn describe(jobs: &Jobs, member: &LocalMember) -> impl Iterator<Item = GroupMemb
         } else {
             MemberState::Connected
         },
-        node: Some(jobs.cluster.node.0),
+        node: Some(cluster.node.0),
         is_persistent: member.is_hosted,
         // Only shard 0 counts the loans of a member.
         messages: 0,

@@ -15,8 +15,8 @@ use raft_store::{
 use super::room;
 use crate::base::printable::shortened;
 use crate::base::ticks;
-use crate::cluster::migration;
 use crate::cluster::proposal::{propose, propose_as_leader};
+use crate::cluster::{Cluster, migration};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::jobs::{Jobs, session_purge};
 use crate::membership::upgrade;
@@ -78,7 +78,7 @@ async fn start_shard(jobs: &Jobs, shard: &Shard) {
             version,
             "finalizing the upgrade, because 0.2.0 would drop messages of a migrated group"
         );
-        commands = upgrade::raise(&jobs.membership, version);
+        commands = upgrade::raise(&jobs.cluster, version);
     }
     let shards = jobs.cluster.shards.count();
     commands.push(GroupCommand::Start { shards }.into());
@@ -175,7 +175,7 @@ async fn move_declarations(jobs: &Jobs, local: &LocalIncarnation, shard: &Shard)
         };
         let response = propose(local, shard.id(), &take_sent.into()).await;
         (response.ok()? == Response::Done).then_some(())?;
-        session_purge::purge_in(jobs, local, shard.id(), &view)
+        session_purge::purge_in(&jobs.resources, local, shard.id(), &view)
             .await
             .ok()?;
     }
@@ -207,13 +207,13 @@ async fn move_backlogs(jobs: &Jobs, shard: &Shard) -> Option<()> {
             return Some(());
         }
         queued_before = queued;
-        move_fronts(jobs, shard, orders).await?;
+        move_fronts(&jobs.cluster, shard, orders).await?;
     }
 }
 
 /// Takes the messages of each group from the front of a member's queue, until a move finds none.
 async fn move_fronts(
-    jobs: &Jobs,
+    cluster: &Cluster,
     shard: &Shard,
     mut left: Vec<(TopicFilter, ClientId)>,
 ) -> Option<()> {
@@ -231,7 +231,7 @@ async fn move_fronts(
         });
         let orders = Vec::from_iter(orders);
         let commands = Vec::from_iter(orders.iter().cloned().map(Command::MoveShared));
-        let responses = propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
+        let responses = propose_as_leader(cluster, shard.id(), &commands).await;
         (responses.len() == orders.len()).then_some(())?;
         let unfinished = orders
             .into_iter()

@@ -5,6 +5,7 @@ use raft_store::{Incarnation, NodeId, ShardId};
 use tonic::Status;
 
 use crate::base::proto::{HeartbeatReply, HeartbeatRequest};
+use crate::cluster::Cluster;
 use crate::cluster::peer_requests::member;
 use crate::liveness::encoding::grant_to_proto;
 use crate::liveness::{Monitor, gossip};
@@ -25,8 +26,8 @@ pub(crate) fn reply(
         return Err(Status::unavailable("not a member"));
     }
     let peer = member(&monitor.cluster, &request.cluster, request.from)?;
-    let received = gossip::check(monitor, peer, request.gossip.take())?;
-    gossip::receive(monitor, peer, received);
+    let received = gossip::check(&monitor.cluster, peer, request.gossip.take())?;
+    gossip::receive(&monitor.cluster, peer, received);
     Ok(HeartbeatReply {
         gossip: Some(gossip::outgoing(monitor)),
         ..grant_to_proto(grant(monitor, peer, &request))
@@ -44,7 +45,7 @@ fn grant(monitor: &Monitor, peer: NodeId, request: &HeartbeatRequest) -> Grant {
     let heartbeat = Heartbeat {
         from: peer,
         incarnation,
-        known: newest_incarnation(monitor, peer),
+        known: newest_incarnation(&monitor.cluster, peer),
     };
     let grant = monitor
         .cluster
@@ -60,8 +61,8 @@ fn grant(monitor: &Monitor, peer: NodeId, request: &HeartbeatRequest) -> Grant {
 }
 
 /// Returns the newest incarnation of a peer, and whether that incarnation is declared down.
-fn newest_incarnation(monitor: &Monitor, peer: NodeId) -> Option<(Incarnation, bool)> {
-    let overview = monitor.cluster.shards.shard(ShardId::ZERO)?.overview();
+fn newest_incarnation(cluster: &Cluster, peer: NodeId) -> Option<(Incarnation, bool)> {
+    let overview = cluster.shards.shard(ShardId::ZERO)?.overview();
     let &(_, newest, is_down) = overview
         .incarnations
         .iter()

@@ -14,7 +14,7 @@ use crate::model::ids::Epoch;
 
 /// A hosted member that has unacknowledged jobs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Debtor {
+pub struct MemberWithLoans {
     /// Its client.
     pub client_id: ClientId,
     /// The epoch of its last connection.
@@ -28,8 +28,8 @@ pub struct Debtor {
 impl Machine {
     /// Returns the members of this shard that may have jobs to return. O(members).
     #[must_use]
-    pub fn hosted_debtors(&self) -> Vec<Debtor> {
-        let debtors = self
+    pub fn hosted_members_with_loans(&self) -> Vec<MemberWithLoans> {
+        let members_with_loans = self
             .lending
             .borrowers
             .iter()
@@ -41,14 +41,14 @@ impl Machine {
                     None if !is_connected && record.session.as_ref()?.inflight_len() > 0 => 0,
                     None => return None,
                 };
-                Some(Debtor {
+                Some(MemberWithLoans {
                     client_id: client_id.clone(),
                     epoch: record.epoch,
                     is_connected,
                     oldest,
                 })
             });
-        debtors.collect()
+        members_with_loans.collect()
     }
 
     /// Returns the groups for which `Return` would change a session. O(in flight).

@@ -234,14 +234,14 @@ impl Machine {
 
     /// Returns a counter that changes whenever a job is lent to a session of another shard.
     #[must_use]
-    pub fn loans_away(&self) -> u64 {
-        self.lending.loans_away
+    pub fn remote_loan_count(&self) -> u64 {
+        self.lending.remote_loan_count
     }
 
     /// Returns the sessions of a shard that have loans, each with the generation and number of its
     /// last.
     #[must_use]
-    pub fn debtors(&self, shard: ShardId) -> Vec<(ClientId, MemberId, (u64, u64))> {
+    pub fn members_with_loans(&self, shard: ShardId) -> Vec<(ClientId, MemberId, (u64, u64))> {
         let first = MemberId {
             is_hosted: true,
             ..MemberId::first_of(shard.0)
@@ -251,8 +251,8 @@ impl Machine {
             .lender
             .members_from(first)
             .take_while(|(id, ..)| id.shard == shard.0);
-        let debtors = members.filter(|(.., loans)| *loans > 0);
-        debtors
+        let members_with_loans = members.filter(|(.., loans)| *loans > 0);
+        members_with_loans
             .map(|(id, it, _)| (it.client_id.clone(), id, (it.generation, it.last)))
             .collect()
     }

@@ -68,7 +68,7 @@ pub(super) fn group_command_to_proto(command: &GroupCommand) -> proto::GroupComm
             connection: Some(client_epoch_to_proto(client_id, *epoch)),
             group: group.to_bytes(),
         }),
-        GroupCommand::Bury {
+        GroupCommand::DeadLetter {
             group,
             position,
             message,
@@ -138,7 +138,7 @@ pub(super) fn group_command_from_proto(
                 group: group_from_proto("ReturnJobs.group", it.group)?,
             }
         }
-        Kind::Bury(bury) => GroupCommand::Bury {
+        Kind::Bury(bury) => GroupCommand::DeadLetter {
             group: group_from_proto("Bury.group", bury.group)?,
             position: bury.position,
             message: message_from_proto(present("Bury.message", bury.message)?)?,

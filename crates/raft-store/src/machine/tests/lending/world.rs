@@ -7,7 +7,7 @@ use session::{Body, DropCause, QueueOverflow, Resend};
 
 use crate::machine::tests::random_steps::by_reference;
 use crate::machine::tests::*;
-use crate::machine::{BodyLookup, Debtor, group_queue_id};
+use crate::machine::{BodyLookup, MemberWithLoans, group_queue_id};
 use crate::model::command::{
     ImportSession, MoveShared, PublishShared, Recover, TakeOutbox, Targets,
 };
@@ -603,7 +603,7 @@ impl World {
 
     pub(super) fn pass_loans(&mut self, is_repeated: bool) {
         let (zero, mut loans) = (self.machine(0), Vec::new());
-        for (client_id, member, last) in zero.debtors(OTHER) {
+        for (client_id, member, last) in zero.members_with_loans(OTHER) {
             let seen = if is_repeated {
                 Some(0)
             } else {
@@ -670,9 +670,9 @@ impl World {
 
     pub(super) fn outlast_grace(&mut self) {
         for shard in 0..2 {
-            for Debtor {
+            for MemberWithLoans {
                 client_id, epoch, ..
-            } in self.machine(shard).hosted_debtors()
+            } in self.machine(shard).hosted_members_with_loans()
             {
                 for group in self.machine(shard).returnable_groups(&client_id) {
                     self.order(
@@ -702,7 +702,7 @@ impl World {
                 shards: vec![SHARD],
                 ..Targets::default()
             };
-            let bury = GroupCommand::Bury {
+            let bury = GroupCommand::DeadLetter {
                 group: dead.group,
                 position: dead.position,
                 message,

@@ -179,7 +179,7 @@ pub(super) fn command() -> BoxedStrategy<GroupCommand> {
             }
         }),
         (group(), any::<u64>(), message(), targets).prop_map(
-            |(group, position, message, targets)| GroupCommand::Bury {
+            |(group, position, message, targets)| GroupCommand::DeadLetter {
                 group,
                 position,
                 message,

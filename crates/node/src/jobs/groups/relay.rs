@@ -98,11 +98,11 @@ pub(crate) async fn pass_loans(cluster: Arc<Cluster>, target: ShardId) {
             ticks::pause(IDLE_INTERVAL).await;
             continue;
         }
-        let known = zero.with_machine(Machine::loans_away);
+        let known = zero.with_machine(Machine::remote_loan_count);
         rotation = rotation.wrapping_add(1);
         let loans = unseen_loans(zero, own, rotation);
         if loans.is_empty() {
-            changed(&cluster, zero, Machine::loans_away, known).await;
+            changed(&cluster, zero, Machine::remote_loan_count, known).await;
         } else if propose_as_leader(&cluster, target, &[GroupCommand::Borrow(loans).into()])
             .await
             .first()
@@ -115,12 +115,12 @@ pub(crate) async fn pass_loans(cluster: Arc<Cluster>, target: ShardId) {
 
 /// Returns a batch of the loans that the sessions of `own` have not seen. The first member rotates.
 fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
-    let debtors = zero.with_machine(|it| it.debtors(own.id()));
+    let members_with_loans = zero.with_machine(|it| it.members_with_loans(own.id()));
     let mut behind = own.with_machine(|it| {
         let seen = |(client_id, member, last)| {
             Some((it.seen_before(&client_id, member, last)?, client_id, member))
         };
-        Vec::from_iter(debtors.into_iter().filter_map(seen))
+        Vec::from_iter(members_with_loans.into_iter().filter_map(seen))
     });
     let first = rotation.checked_rem(behind.len()).unwrap_or(0);
     behind.rotate_left(first);
