@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks Python files with Ruff and mypy, and shell scripts with ShellCheck, except for those listed in
-# scripts/unlinted. Tests need no type annotations, so mypy skips them.
+# scripts/unlinted. Tests need no type annotations, so mypy skips them. Checks the workflows with actionlint.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -26,3 +26,14 @@ mapfile -t shell < <(files sh)
 "$tools/bin/ruff" check --no-cache "${python[@]}"
 "$tools/bin/mypy" --strict --follow-imports=silent --cache-dir "$tools/mypy" "${typed[@]}"
 shellcheck --external-sources "${shell[@]}"
+
+actionlint_version=1.7.12
+actionlint="$HOLDFAST_CACHE/linters/actionlint-$actionlint_version"
+if [ ! -x "$actionlint/bin/actionlint" ]; then
+    if ! command -v micromamba >/dev/null && [ -z "${CI:-}" ]; then
+        echo "lint: skipping the workflows, because installing actionlint requires micromamba" >&2
+        exit 0
+    fi
+    micromamba create --yes --quiet --prefix "$actionlint" --channel conda-forge "actionlint=$actionlint_version" >&2
+fi
+"$actionlint/bin/actionlint" .github/workflows/*.yml

@@ -4,6 +4,7 @@
 //! Node ids start at 1. All nodes exit when the [`Cluster`] is dropped. If the test panics, the
 //! client history, the seed and the tails of the nodes' logs are printed.
 
+mod binary;
 mod disks;
 mod links;
 mod measure;
@@ -23,6 +24,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+pub use self::binary::binary_under_test;
 pub use self::disks::Disk;
 use self::links::Links;
 pub use self::network::{Duplicate, Firewall};
@@ -108,21 +110,6 @@ pub struct ClusterOptions {
     pub named: bool,
     /// An archive with the initial data directories; see [`Cluster::pack_directories`].
     pub directories: Option<PathBuf>,
-}
-
-/// The broker that a test starts: `HOLDFAST_TEST_BINARY`, or else the binary that Cargo last built
-/// in the profile of the running test. `make test` builds the binary and sets the variable.
-///
-/// # Panics
-/// When the path of the running program is unknown.
-#[must_use]
-pub fn binary_under_test() -> PathBuf {
-    if let Some(binary) = std::env::var_os("HOLDFAST_TEST_BINARY") {
-        return binary.into();
-    }
-    let test = std::env::current_exe().expect("the running program has a path");
-    let deps = test.parent().expect("a program is in a directory");
-    deps.with_file_name("holdfast")
 }
 
 impl ClusterOptions {
