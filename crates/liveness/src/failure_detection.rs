@@ -71,10 +71,8 @@ impl FailureDetector {
         let mut failures = Vec::new();
         // Without a majority, the fault may be this node's own, and a declaration would be committed when
         // its links resume.
-        if voter_sets
-            .iter()
-            .all(|voters| liveness.reaches_majority(voters))
-        {
+        let is_reached = |node| node == liveness.node || liveness.reachability.reaches(node);
+        if is_majority(voter_sets, is_reached) {
             failures = liveness.silent_peers(replicas, waited);
         }
         for (node, incarnation) in liveness.partitioned_incarnations() {
@@ -89,11 +87,6 @@ impl FailureDetector {
 }
 
 impl Liveness {
-    fn reaches_majority(&self, voters: &BTreeSet<NodeId>) -> bool {
-        let is_reached = |node: &&NodeId| **node == self.node || self.reachability.reaches(**node);
-        2 * voters.iter().filter(is_reached).count() > voters.len()
-    }
-
     fn silent_peers(&self, replicas: &Replicas, waited: Duration) -> Vec<Failure> {
         let mut failures = Vec::new();
         for (&node, &incarnation) in &replicas.live {
@@ -115,5 +108,28 @@ impl Liveness {
             });
         }
         failures
+    }
+}
+
+/// Returns whether the nodes that `includes` selects are a majority in every set of voters.
+fn is_majority(voter_sets: &[BTreeSet<NodeId>], includes: impl Fn(NodeId) -> bool) -> bool {
+    let included = |voters: &BTreeSet<NodeId>| voters.iter().filter(|it| includes(**it)).count();
+    voter_sets
+        .iter()
+        .all(|voters| 2 * included(voters) > voters.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_is_needed_in_both_sets_while_the_voters_change() {
+        let sets = [[1, 2, 3], [3, 4, 5]].map(|ids| BTreeSet::from(ids.map(NodeId)));
+        let of = |sets, ids: &[u16]| is_majority(sets, |node| ids.contains(&node.0));
+        assert!(of(&sets[..1], &[1, 2]));
+        assert!(!of(&sets[..1], &[1, 4]));
+        assert!(!of(&sets, &[1, 2, 3]));
+        assert!(of(&sets, &[1, 3, 4]));
     }
 }

@@ -1,4 +1,4 @@
-//! Shows the node what a connection waits for (`cluster/progress.rs`).
+//! Shows the node what a connection waits for (`resources/progress.rs`).
 
 use crate::connection::Connection;
 use crate::connection::intake::Blocked;

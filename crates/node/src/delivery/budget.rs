@@ -6,7 +6,7 @@
 //!
 //! Near the limit, buffers shrink and publishers wait for lagging subscribers. At the limit, QoS 0
 //! messages for those subscribers are dropped and the connections that use the most memory are
-//! closed (`cluster/slow_subscribers.rs`).
+//! closed (`resources/slow_subscribers.rs`).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -525,9 +525,9 @@ mod tests {
         let mut mail = VecDeque::new();
         assert_eq!(subscriber.take(&mut mail), backlog(149));
         assert_eq!(released(&publisher), [0; 0], "taken but not yet sent");
-        subscriber.settle(backlog(146));
+        subscriber.set_unsent(backlog(146));
         assert_eq!(released(&publisher), [0, 1, 2]);
-        subscriber.settle(backlog(99));
+        subscriber.set_unsent(backlog(99));
         assert_eq!(released(&publisher), (3..50).collect::<Vec<_>>());
     }
 
@@ -537,12 +537,12 @@ mod tests {
         let (subscriber, publisher) = lagging(90, &pressure);
         let _kept = pressure.budget.keep(Vec::new(), 1 << 30);
         subscriber.take(&mut VecDeque::new());
-        subscriber.settle(backlog(100));
+        subscriber.set_unsent(backlog(100));
         assert_eq!(released(&publisher).len(), 89);
         subscriber
             .hold(Hold::Here(LiveWaiter::new(Arc::clone(&publisher), 90)))
             .unwrap();
-        subscriber.settle(backlog(99));
+        subscriber.set_unsent(backlog(99));
         assert_eq!(released(&publisher), [89]);
     }
 
@@ -561,10 +561,10 @@ mod tests {
         );
         assert_eq!(push(&subscriber, Qos::AtLeastOnce), LiveOutcome::Taken);
         subscriber.take(&mut VecDeque::new());
-        subscriber.settle(backlog(99));
+        subscriber.set_unsent(backlog(99));
         assert_eq!(push(&subscriber, Qos::AtLeastOnce), LiveOutcome::Taken);
-        subscriber.settle(backlog(48));
-        subscriber.settle(backlog(120));
+        subscriber.set_unsent(backlog(48));
+        subscriber.set_unsent(backlog(120));
         assert_eq!(push(&subscriber, Qos::AtLeastOnce), LiveOutcome::Lagging);
     }
 
@@ -575,7 +575,7 @@ mod tests {
         subscriber.take(&mut VecDeque::new());
         let mut now = Instant::now();
         for second in 1..10 {
-            subscriber.settle(backlog(129 - second));
+            subscriber.set_unsent(backlog(129 - second));
             now += STUCK_AFTER + Duration::from_millis(1);
             assert!(subscriber.check_progress(now));
             assert_eq!(released(&publisher).len(), 1);
@@ -596,7 +596,7 @@ mod tests {
         let full = LiveOutcome::Full(LossCause::QueueFull);
         assert_eq!(push(&subscriber, Qos::AtMostOnce), full);
         assert!(!subscriber.is_closing());
-        subscriber.settle(backlog(5));
+        subscriber.set_unsent(backlog(5));
         assert_ne!(push(&subscriber, Qos::AtMostOnce), full);
         assert_eq!(push(&subscriber, Qos::AtLeastOnce), full);
         assert!(subscriber.is_closing());
@@ -635,7 +635,7 @@ mod tests {
             };
             let kept_up = push(&keeps_up, Qos::AtMostOnce);
             keeps_up.take(&mut VecDeque::new());
-            keeps_up.settle(Backlog::default());
+            keeps_up.set_unsent(Backlog::default());
             assert_eq!(kept_up, LiveOutcome::Taken);
             (outcome(Qos::AtMostOnce), outcome(Qos::AtLeastOnce))
         };

@@ -30,18 +30,3 @@ pub(crate) async fn copy_declarations(cluster: &Cluster, shard: ShardId) {
         .collect();
     propose_as_leader(&cluster, shard, &commands).await;
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_majority_is_needed_in_both_sets_while_the_voters_change() {
-        let sets = [[1, 2, 3], [3, 4, 5]].map(|ids| BTreeSet::from(ids.map(NodeId)));
-        let of = |sets, ids: &[u16]| is_majority(sets, |node| ids.contains(&node.0));
-        assert!(of(&sets[..1], &[1, 2]));
-        assert!(!of(&sets[..1], &[1, 4]));
-        assert!(!of(&sets, &[1, 2, 3]));
-        assert!(of(&sets, &[1, 3, 4]));
-    }
-}
