@@ -1,14 +1,13 @@
 //! The table in crates/node/src/metrics/table.rs lists exactly the metrics that are recorded, and
 //! docs/operations/metrics.md documents them. `UPDATE=1` regenerates that page's tables.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use crate::repository::{Repository, is_test_file, place};
 use crate::rust::Source;
 
 const TABLE: &str = "crates/node/src/metrics/table.rs";
-const NAMES: &str = "crates/node/src/metrics/names.rs";
 const CAUSES: &str = "crates/node/src/metrics/causes.rs";
 const PROCESS: &str = "crates/node/src/metrics/process.rs";
 const PAGE: &str = "docs/operations/metrics.md";
@@ -96,13 +95,7 @@ fn unrecorded(repository: &Repository, table: &[Metric]) -> Vec<String> {
             .words()
             .filter(|(at, _)| !source.is_in_tests(*at))
             .map(|(_, word)| word);
-        if path == NAMES {
-            continue;
-        }
-        if path == TABLE {
-            // The table names every metric, so only its recording calls count.
-            recorded.extend(recorded_in_table(&source.code));
-        } else {
+        if path != TABLE {
             recorded.extend(words.map(str::to_owned));
             recorded.extend(source.strings.iter().map(|(_, text)| text.clone()));
         }
@@ -116,86 +109,47 @@ fn unrecorded(repository: &Repository, table: &[Metric]) -> Vec<String> {
         .collect()
 }
 
-/// Returns the first argument of each `counter!`, `gauge!` and `histogram!` call.
-fn recorded_in_table(code: &str) -> impl Iterator<Item = String> {
-    let calls = ["counter!(", "gauge!(", "histogram!("];
-    calls.into_iter().flat_map(|call| {
-        code.match_indices(call).filter_map(|(at, call)| {
-            Some(
-                crate::rust::words(&code[at + call.len()..])
-                    .next()?
-                    .1
-                    .to_owned(),
-            )
-        })
-    })
-}
-
 fn recording(repository: &Repository) -> impl Iterator<Item = (&str, Source)> {
     let is_ours =
         |path: &str| path.starts_with("crates/") && path.contains("/src/") && !is_test_file(path);
     repository.rust().filter(move |(path, _)| is_ours(path))
 }
 
-/// Names, their values, and the table.
+/// The text that declares the metrics and their label values.
 fn source(repository: &Repository) -> String {
     let text = |path| repository.text(path).unwrap_or_default();
-    format!("{}{}{}", text(NAMES), text(CAUSES), text(TABLE))
+    format!("{}{}", text(CAUSES), text(TABLE))
 }
 
-/// The rows of `TABLE`, with the labels from the comments of the names.
+/// The declarations in `declare_metrics!`, ordered by name.
 fn table(text: &str) -> Vec<Metric> {
     let source = Source::parse(text);
-    let names = names(text, &source);
-    let rows = source
-        .code
-        .split_once("TABLE:")
-        .map_or("", |(_, rows)| rows);
-    let offset = source.code.len() - rows.len();
-    let rows = rows.split_once("];").map_or("", |(rows, _)| rows);
+    let Some((_, rest)) = source.code.split_once("declare_metrics! {") else {
+        return Vec::new();
+    };
+    let mut start = source.code.len() - rest.len();
+    let (rows, _) = rest.split_once('}').expect("the macro call ends");
     let mut metrics = Vec::new();
-    for kind in ["gauge", "counter", "histogram"] {
-        for (at, call) in rows.match_indices(&format!("{kind}(")) {
-            let constant = crate::rust::words(&rows[at + call.len()..])
-                .next()
-                .map_or("", |(_, word)| word);
-            let help = source
-                .strings
-                .iter()
-                .find(|(string_at, _)| *string_at > offset + at);
-            let Some(((name, labels), (_, help))) = names.get(constant).cloned().zip(help) else {
-                continue;
-            };
+    for row in rows.split_inclusive(';') {
+        let range = start..start + row.len();
+        start = range.end;
+        let words: Vec<&str> = crate::rust::words(row).map(|(_, word)| word).collect();
+        let strings = source.strings.iter().filter(|(at, _)| range.contains(at));
+        let strings: Vec<String> = strings.map(|(_, text)| unbroken(text)).collect();
+        if let [constant, kind, ..] = words[..]
+            && let [name, labels @ .., help] = &strings[..]
+        {
             metrics.push(Metric {
                 constant: constant.to_owned(),
-                name,
-                kind: kind.to_owned(),
-                labels,
-                help: unbroken(help),
+                name: name.clone(),
+                kind: kind.to_lowercase(),
+                labels: labels.to_vec(),
+                help: help.clone(),
             });
         }
     }
     metrics.sort_by(|a, b| a.name.cmp(&b.name));
     metrics
-}
-
-/// Constant → name and labels.
-fn names(text: &str, source: &Source) -> BTreeMap<String, (String, Vec<String>)> {
-    let mut names = BTreeMap::new();
-    for (at, declaration) in source.code.match_indices("pub(crate) const ") {
-        let Some((_, constant)) = crate::rust::words(&source.code[at + declaration.len()..]).next()
-        else {
-            continue;
-        };
-        let string = source.strings.iter().find(|(string_at, _)| *string_at > at);
-        if let Some((_, name)) = string.filter(|(_, name)| name.starts_with("holdfast_")) {
-            names.insert(
-                constant.to_owned(),
-                (name.clone(), labels(&comment_above(text, at))),
-            );
-        }
-    }
-    names
 }
 
 /// The doc comment that ends in the line above an offset, as one line.
@@ -211,32 +165,12 @@ fn comment_above(text: &str, at: usize) -> String {
     lines.join("")
 }
 
-/// Returns the names in backticks after `Label` or `Labels`. Values follow in parentheses or after a
-/// colon, and are skipped.
-fn labels(comment: &str) -> Vec<String> {
-    let Some((_, list)) = comment.split_once("Label") else {
-        return Vec::new();
-    };
-    let outside_parentheses: String = list.split(['(', ')']).step_by(2).collect();
-    let names = outside_parentheses.split([':', '.']).next().unwrap_or("");
-    let quoted = names.split('`').skip(1).step_by(2);
-    quoted.map(str::to_owned).collect()
-}
-
-#[test]
-fn label_values_are_not_labels() {
-    let in_parentheses = "Checks. Labels `action` (`publish`, `will`), `result` (`allow`).";
-    assert_eq!(labels(in_parentheses), ["action", "result"]);
-    let after_colon = "Stalls (raft-store). Labels `database`, `state`: `delayed`, `stopped`.";
-    assert_eq!(labels(after_colon), ["database", "state"]);
-}
-
 /// Lists of label values, each below a comment with "Values of `LABEL` in `METRIC`": an array of strings, or an
 /// enum with the first string of each `row(…)` of its `impl`. The compiler rejects a variant that is
 /// never constructed, so an enum lists exactly the recorded values.
 fn values(text: &str) -> Vec<Values> {
     let source = Source::parse(text);
-    let names = names(text, &source);
+    let table = table(text);
     let arrays = source
         .code
         .match_indices("pub(crate) const ")
@@ -267,9 +201,10 @@ fn values(text: &str) -> Vec<Values> {
         };
         found.push(Values {
             label: label.to_owned(),
-            metric: names
-                .get(constant)
-                .map(|(name, _)| name.clone())
+            metric: table
+                .iter()
+                .find(|metric| metric.constant == constant)
+                .map(|metric| metric.name.clone())
                 .unwrap_or_default(),
             values,
         });
@@ -363,13 +298,13 @@ fn tables(repository: &Repository) -> String {
 mod tests {
     use super::*;
 
-    const SMALL: &str = "/// Open. Labels `listener`,\n/// `reason` (one of [`REASONS`]).\n\
-        pub(crate) const OPEN: &str = \"holdfast_open\";\n\
-        /// Values of `reason` in [`OPEN`].\npub(crate) const REASONS: [&str; 2] = [\"a\", \"b\"];\n\
-        pub(crate) const TABLE: [Metric; 1] = [\n    gauge(OPEN, \"Open \\\n        now.\"),\n];\n";
+    const SMALL: &str = "declare_metrics! {\n\
+        OPEN: Gauge = \"holdfast_open\" [\"listener\", \"reason\"], \"Open \\\n        now.\";\n}\n\
+        /// Values of `reason` in [`OPEN`].\npub(crate) const REASONS: [&str; 2] = [\"a\", \"b\"];\n";
+
     #[test]
     fn the_values_of_an_enum_are_the_labels_in_its_table() {
-        let text = "/// Open.\npub(crate) const OPEN: &str = \"holdfast_open\";\n\
+        let text = "declare_metrics! { OPEN: Gauge = \"holdfast_open\" [], \"Open.\"; }\n\
             /// Why. Values of `reason` in `OPEN`.\n#[derive(Debug)]\npub(crate) enum Why { A, B, C }\n\
             impl Why {\n    fn row(self) -> Row { match self {\n        Self::A => row(\"b\", 1, \"text\"),\n        \
             Self::B => row(\n\"a\", 2, \"\"),\n        Self::C => row(\"b\", 3, \"\"),\n    } }\n}\n";

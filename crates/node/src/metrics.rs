@@ -1,9 +1,9 @@
 //! The Prometheus exporter for the metrics in `metrics/table.rs`.
 //!
-//! Record values with the `metrics` macros and the names in `metrics/names.rs`. On the message
+//! Record values with the `metrics` macros and the constants declared there. On the message
 //! path, keep the handle: call `let sent = counter!(PUBLISH_SENT_TOTAL, "qos" => "1");` once, and
 //! `sent.increment(1)` per message. `raft-store` cannot import this module, so it repeats the names
-//! marked (raft-store) as string literals. No label ever contains a client ID or a topic.
+//! of its metrics as string literals. No label ever contains a client ID or a topic.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -19,7 +19,6 @@ pub(crate) mod count;
 pub(crate) mod group_series;
 pub(crate) mod history;
 mod metric;
-mod names;
 mod process;
 pub(crate) mod rates;
 pub(crate) mod refusals;
@@ -27,8 +26,7 @@ pub(crate) mod sums;
 mod table;
 
 pub(crate) use self::metric::MetricType;
-pub(crate) use self::names::*;
-pub(crate) use self::table::TABLE;
+pub(crate) use self::table::*;
 
 /// The interval at which samples are folded into their histograms, which bounds their memory.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);

@@ -32,30 +32,23 @@ pub(super) const ENTRIES: &[f64] = &[
     1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1_024.0,
 ];
 
-pub(super) const fn counter(name: &'static str, help: &'static str) -> Metric {
-    Metric {
-        name,
-        metric_type: MetricType::Counter,
-        help,
-    }
-}
+/// Defines a constant with the name of each metric, and `TABLE` with a row for each.
+macro_rules! declare_metrics {
+    ($(
+        $constant:ident: $kind:ident $(($bounds:expr))? = $name:literal [$($label:literal),*],
+        $help:literal;
+    )*) => {
+        $(
+            #[doc = concat!($help $(, " Label `", $label, "`.")*)]
+            pub(crate) const $constant: &str = $name;
+        )*
 
-pub(super) const fn gauge(name: &'static str, help: &'static str) -> Metric {
-    Metric {
-        name,
-        metric_type: MetricType::Gauge,
-        help,
-    }
+        /// All declared metrics.
+        pub(crate) const TABLE: &[Metric] = &[$(Metric {
+            name: $constant,
+            metric_type: MetricType::$kind $(($bounds))?,
+            help: $help,
+        }),*];
+    };
 }
-
-pub(super) const fn histogram(
-    name: &'static str,
-    bounds: &'static [f64],
-    help: &'static str,
-) -> Metric {
-    Metric {
-        name,
-        metric_type: MetricType::Histogram(bounds),
-        help,
-    }
-}
+pub(super) use declare_metrics;

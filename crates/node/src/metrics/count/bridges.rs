@@ -2,7 +2,7 @@
 
 use metrics::{counter, gauge};
 
-use crate::metrics::names::{
+use crate::metrics::table::{
     BRIDGE_DROPPED_TOTAL, BRIDGE_MESSAGES_TOTAL, BRIDGE_RETRIES_TOTAL, BRIDGE_RETURNED_TOTAL,
     BRIDGE_UP,
 };

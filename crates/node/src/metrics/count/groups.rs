@@ -2,7 +2,7 @@
 
 use metrics::{counter, gauge};
 
-use crate::metrics::names::{
+use crate::metrics::table::{
     SHARED_DEAD_LETTERS_TOTAL, SHARED_JOBS_FAILING, SHARED_MEMBERS_STALLED,
 };
 

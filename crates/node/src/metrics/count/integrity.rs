@@ -28,6 +28,10 @@ pub(crate) fn initialize_rare_counters() {
     counter!(ACCESS_RELOAD_FAILURES_TOTAL).increment(0);
     counter!(ACL_WITHHELD_MESSAGES_TOTAL).increment(0);
     counter!(ACL_RESTORED_MESSAGES_TOTAL).increment(0);
+    // Dashboards expect this gauge, although a node can run for long without pausing a connection.
+    for reason in ["order", "output", "retained", "subscribes"] {
+        super::blocked(reason).increment(0);
+    }
 }
 
 /// Counts a comparison of one shard replica with the others.

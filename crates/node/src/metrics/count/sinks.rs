@@ -4,7 +4,7 @@ use metrics::{counter, gauge};
 
 use crate::api::sinks::Sink;
 use crate::metrics::causes::LossCause;
-use crate::metrics::names::{
+use crate::metrics::table::{
     SINK_BACKLOG_MESSAGES, SINK_MESSAGES_TOTAL, SINK_OLDEST_AGE_SECONDS, SINK_QUEUE_USAGE_RATIO,
     SINK_REJECTED_TOTAL, SINK_UP, SINKS_REMOVED,
 };

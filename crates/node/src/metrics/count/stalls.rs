@@ -2,7 +2,7 @@
 
 use metrics::gauge;
 
-use crate::metrics::names::CONNECTIONS_STALLED;
+use crate::metrics::table::CONNECTIONS_STALLED;
 
 /// Records how many connections wait in vain for an acknowledgement, and for their backlog.
 pub(crate) fn stalled(publishers: usize, subscribers: usize) {
