@@ -252,22 +252,46 @@ fn outbox_target() -> impl Strategy<Value = OutboxTarget> {
     ]
 }
 
+fn logging() -> impl Strategy<Value = Option<command::Logging>> {
+    let fields = (1..=64_u16, any::<(u64, u64, Option<u32>, bool)>());
+    option::of(fields.prop_map(
+        |(shards, (messages_max, bytes_max, expiry_max_s, skips_queues))| command::Logging {
+            shards,
+            limits: RetainedLimits {
+                messages_max,
+                bytes_max,
+            },
+            expiry_max_s,
+            skips_queues,
+        },
+    ))
+}
+
 fn outbox_item() -> impl Strategy<Value = OutboxItem> {
     let numbers = any::<(u64, Option<u64>, Option<u64>)>();
-    (client_id(), numbers, message(), option::of(filter())).prop_map(
-        |(publisher, (id, expires_in_ms, retained_version), message, share)| OutboxItem {
-            publisher,
-            body: Arc::new(StoredMessage {
-                id,
-                message,
-                expires_at: None,
-                retained_version,
-            }),
-            expires_in_ms,
-            share,
-            logging: None,
-        },
+    (
+        client_id(),
+        numbers,
+        message(),
+        option::of(filter()),
+        logging(),
     )
+        .prop_map(
+            |(publisher, (id, expires_in_ms, retained_version), message, share, logging)| {
+                OutboxItem {
+                    publisher,
+                    body: Arc::new(StoredMessage {
+                        id,
+                        message,
+                        expires_at: None,
+                        retained_version,
+                    }),
+                    expires_in_ms,
+                    share,
+                    logging,
+                }
+            },
+        )
 }
 
 fn will() -> impl Strategy<Value = Will> {
@@ -402,23 +426,37 @@ fn client_command() -> BoxedStrategy<Command> {
 fn flow_command() -> BoxedStrategy<Command> {
     let targets = (vec(shard(), 0..3), vec((node(), incarnation()), 0..3));
     prop_oneof![
-        (client_id(), epoch(), message(), any::<Option<u64>>()).prop_map(
-            |(client_id, epoch, message, retained_version)| Command::Publish(command::Publish {
-                client_id,
-                epoch,
-                message,
-                retained_version,
-                logging: None,
-            })
-        ),
+        (
+            client_id(),
+            epoch(),
+            message(),
+            any::<Option<u64>>(),
+            logging()
+        )
+            .prop_map(|(client_id, epoch, message, retained_version, logging)| {
+                Command::Publish(command::Publish {
+                    client_id,
+                    epoch,
+                    message,
+                    retained_version,
+                    logging,
+                })
+            }),
         (
             (client_id(), epoch(), packet_id(), message()),
             targets,
             any::<Option<u64>>(),
-            shared()
+            shared(),
+            logging()
         )
             .prop_map(
-                |((client_id, epoch, packet_id, message), (shards, nodes), version, shared)| {
+                |(
+                    (client_id, epoch, packet_id, message),
+                    (shards, nodes),
+                    version,
+                    shared,
+                    logging,
+                )| {
                     Command::ReceiveExactlyOnce(command::ReceiveExactlyOnce {
                         client_id,
                         epoch,
@@ -430,7 +468,7 @@ fn flow_command() -> BoxedStrategy<Command> {
                             nodes,
                             shared,
                         },
-                        logging: None,
+                        logging,
                     })
                 }
             ),
@@ -606,8 +644,8 @@ fn placing_command() -> BoxedStrategy<Command> {
                     expires_in_ms,
                 })
             }),
-        (epoch(), any::<Option<u64>>(), targets, shared()).prop_map(
-            |(epoch, retained_version, (shards, nodes), shared)| Command::PublishWill(
+        (epoch(), any::<Option<u64>>(), targets, shared(), logging()).prop_map(
+            |(epoch, retained_version, (shards, nodes), shared, logging)| Command::PublishWill(
                 command::PublishWill {
                     stamp: Vec::new(),
                     epoch,
@@ -618,7 +656,7 @@ fn placing_command() -> BoxedStrategy<Command> {
                         shared
                     },
                     payload: retained_version.map(|_| "event".into()),
-                    logging: None,
+                    logging,
                 }
             )
         ),
@@ -862,12 +900,12 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
         ),
         (
             Just(StateKey::OutboxItem(target, 1)),
-            (client_id(), any::<u64>(), option::of(filter())).prop_map(
-                |(publisher, body, share)| StateRecord::OutboxItem {
+            (client_id(), any::<u64>(), option::of(filter()), logging()).prop_map(
+                |(publisher, body, share, logging)| StateRecord::OutboxItem {
                     publisher,
                     body,
                     share,
-                    logging: None,
+                    logging,
                 }
             )
         ),
