@@ -24,7 +24,7 @@ pub struct Replicas {
     pub live: BTreeMap<NodeId, Incarnation>,
     /// The sets of which a majority must serve: the voters of each shard, and the counted members.
     pub quorums: BTreeSet<BTreeSet<NodeId>>,
-    /// Those sets, without the shards that this node does not lead.
+    /// The sets of `quorums`, without the shards that this node does not lead.
     pub led_quorums: BTreeSet<BTreeSet<NodeId>>,
     /// The nodes that lead a shard.
     pub leaders: BTreeSet<NodeId>,

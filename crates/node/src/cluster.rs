@@ -35,7 +35,7 @@ use raft_store::{
 };
 use tokio::sync::watch;
 
-use crate::access::{self, AccessPolicy};
+use crate::access::AccessPolicy;
 use crate::base::clock;
 use crate::cluster::dispatch::Dispatch;
 use crate::cluster::epochs::Epochs;

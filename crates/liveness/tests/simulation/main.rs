@@ -3,6 +3,13 @@
 //!
 //! The network and the log of shard 0 are models. `checks.rs` has the guarantees.
 
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test: a panic is its failure"
+)]
+
 mod checks;
 mod network;
 mod node;

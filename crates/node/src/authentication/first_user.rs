@@ -7,7 +7,6 @@ use raft_store::Settings;
 use tokio::time::sleep;
 
 use crate::access::users::{self, ClusterUser};
-use crate::access::{self};
 use crate::authentication::Authentication;
 use crate::base::audit;
 use crate::cluster::settings::{RETRY_DELAY, Wanted};

@@ -25,7 +25,7 @@ use router::covers;
 use super::error::{BridgeError, Side};
 use super::marks::{History, Marks};
 use super::poison::Suspicion;
-use super::queue::{Queue, Refused};
+use super::queue::{Queue, Rejection};
 use crate::connectors::bridges::DropCause;
 
 /// Maps topics at the source to topics at the target.
@@ -123,7 +123,7 @@ impl Forwarder {
     /// Returns the state of that search after the connection has ended with `error`.
     pub(super) fn finish(mut self, error: &BridgeError) -> Suspicion {
         if error.is_closed_by_remote() {
-            let oldest = self.queue.oldest_unanswered();
+            let oldest = self.queue.oldest_unacknowledged();
             self.queue.suspicion.on_closed(oldest);
         }
         self.queue.suspicion
@@ -137,7 +137,7 @@ impl Forwarder {
     pub(super) fn has_passed(&self, count: u64) -> bool {
         let missing = count.saturating_sub(self.completed);
         self.queue
-            .has_aside(missing.try_into().unwrap_or(usize::MAX))
+            .has_deferred(missing.try_into().unwrap_or(usize::MAX))
     }
 
     pub(super) fn advanced(&self) -> u64 {
@@ -247,7 +247,7 @@ impl Forwarder {
         let is_pubrec = matches!(packet, Packet::Pubrec(_));
         let outputs = match packet {
             Packet::Puback(ack) | Packet::Pubrec(ack) if ack.reason_code.is_error() => {
-                self.on_refused(&ack, is_pubrec, now)
+                self.on_rejected(&ack, is_pubrec, now)
             }
             Packet::Puback(Ack { packet_id, .. }) | Packet::Pubrec(Ack { packet_id, .. }) => {
                 self.advanced = self.advanced.saturating_add(1);
@@ -285,7 +285,7 @@ impl Forwarder {
         }
     }
 
-    fn on_refused(&mut self, ack: &Ack, is_pubrec: bool, now: Instant) -> Vec<Output> {
+    fn on_rejected(&mut self, ack: &Ack, is_pubrec: bool, now: Instant) -> Vec<Output> {
         let (packet_id, code) = (ack.packet_id, ack.reason_code);
         let retried = |topic, is_set_aside| {
             vec![Output::Retried {
@@ -294,11 +294,11 @@ impl Forwarder {
                 is_set_aside,
             }]
         };
-        match self.queue.on_refused(packet_id, code, now) {
+        match self.queue.on_rejected(packet_id, code, now) {
             None => Vec::new(),
-            Some(Refused::Retried(topic)) => retried(topic, false),
-            Some(Refused::SetAside(topic)) => retried(topic, true),
-            Some(Refused::Dropped(topic, withheld)) => {
+            Some(Rejection::Retried(topic)) => retried(topic, false),
+            Some(Rejection::Deferred(topic)) => retried(topic, true),
+            Some(Rejection::Dropped(topic, withheld)) => {
                 self.advanced = self.advanced.saturating_add(1);
                 let dropped = Output::Dropped(topic, DropCause::Rejected(code));
                 let mut outputs = vec![dropped, self.give_up(packet_id, is_pubrec)];

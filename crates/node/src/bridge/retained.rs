@@ -146,7 +146,7 @@ impl Resend {
         let delay = RESEND_DELAY.saturating_mul(1 << self.failures.min(RESEND_DOUBLINGS_MAX));
         !self.unread.is_empty()
             && forwarder.has_passed(self.backlog)
-            && forwarder.queue().has_only_aside()
+            && forwarder.queue().has_only_deferred()
             && self.connected.elapsed() >= delay
     }
 

@@ -10,9 +10,9 @@ const DELAY_MAX: Duration = Duration::from_secs(30);
 /// An attempt that lasts this long resets the delay.
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 
-/// A direction that has work and completes none is stalled after this time, or after the shorter one if
-/// a request has failed.
+/// A direction that has work and completes none is stalled after this time.
 const STALLED_AFTER: Duration = Duration::from_secs(25);
+/// Replaces [`STALLED_AFTER`] once a request has failed.
 const STALLED_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// Returns the delay after this many consecutive failures.
@@ -21,16 +21,16 @@ pub(super) fn delay(failures: u32) -> Duration {
     DELAY_MIN.saturating_mul(factor).min(DELAY_MAX)
 }
 
-/// What the reason code of a rejected PUBLISH says about another attempt.
+/// Whether a rejected PUBLISH can succeed on a retry, according to its reason code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Prospect {
+pub(super) enum Retryability {
     Temporary,
     /// Brokers use the code both for an overload and for a message that they will never accept.
     Unclear,
     Permanent,
 }
 
-impl Prospect {
+impl Retryability {
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "PUBACK and PUBREC have few codes"
@@ -68,7 +68,7 @@ impl Backoff {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
     waits_since: Option<Instant>,
-    /// The last failure in that time.
+    /// The last failure since `waits_since`.
     failure: Option<String>,
 }
 
@@ -88,7 +88,11 @@ impl Progress {
 
     /// Records the end of a connection, which is a failure only if it has interrupted work.
     pub(super) fn interrupt(&mut self, error: String) {
-        self.failure = self.waits_since.map(|_| error);
+        self.failure = if self.waits_since.is_some() {
+            Some(error)
+        } else {
+            None
+        };
     }
 
     /// Returns why the direction is stalled, if it is.
@@ -100,7 +104,11 @@ impl Progress {
                 "the broker is not responding to the requests of the bridge",
             ),
         };
-        (now.saturating_duration_since(self.waits_since?) >= limit).then_some(reason)
+        let waited = now.saturating_duration_since(self.waits_since?);
+        if waited < limit {
+            return None;
+        }
+        Some(reason)
     }
 }
 

@@ -90,8 +90,8 @@ impl Connection {
                 return;
             }
             let on_mail = |mail: &Mail| retained.record_late_barrier(mail);
-            let settled = settled(&local, &mailbox, requests, on_mail);
-            local.ended.run_until_cancelled(settled).await;
+            let completed = wait_for_requests(&local, &mailbox, requests, on_mail);
+            local.ended.run_until_cancelled(completed).await;
             save_final_positions(&client, &local, &mut retained);
             client.record_closed(&broker, &local, &recorded_end);
         };
@@ -172,7 +172,7 @@ impl Connection {
 
 /// Waits until nothing that a connection sent is still in flight. Calls `on_mail` for each piece of
 /// mail.
-async fn settled(
+async fn wait_for_requests(
     local: &LocalIncarnation,
     mailbox: &Mailbox,
     requests: Requests,

@@ -1,5 +1,8 @@
-//! A connection as a borrower of shared subscriptions (decision 0072). It borrows for a clean session, and
-//! for the QoS 0 subscriptions of a hosted one, whose shard borrows for the others.
+//! A connection as a member of shared subscriptions (decision 0072).
+//!
+//! Shard 0 holds each group's queue and lends its jobs to borrowers, which report their free window
+//! and the outcome of each loan. The connection is the borrower for a transient session, and for the
+//! QoS 0 subscriptions of a hosted session. At QoS 1 and 2, a hosted session's shard is the borrower.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -30,28 +33,29 @@ const WINDOW_AT_MOST_ONCE: u16 = 100;
 pub(super) struct Membership {
     /// `None` until the connection itself has had to borrow.
     borrower: Option<Borrower>,
-    /// The subscriptions for which it does, including suspended ones.
+    /// The subscriptions for which the connection borrows, including suspended ones.
     subscriptions: BTreeMap<TopicFilter, Subscription>,
     /// How many of them are at QoS 1 or 2.
     acknowledged_subscriptions: usize,
-    /// The loans that may pass the queue of a clean session.
+    /// Shares the window of a transient session between loans and its own queue.
     turns: Turns,
     /// Whether a job was declined under the client's current rights.
     has_declined: bool,
-    /// What was last reported of the client.
+    /// Whether the client was last reported as stalled.
     is_stalled: bool,
     /// The tag of the newest report, until shard 0 has applied it.
     unconfirmed: Option<u64>,
     /// The tag of the newest report with subscriptions, until shard 0 has applied it.
     unconfirmed_grants: Option<u64>,
-    /// The SUBSCRIBEs that wait for that one, by tag.
-    subscribes: Vec<(u64, Change)>,
+    /// The tag and change of each SUBSCRIBE that waits until `unconfirmed_grants` is applied.
+    waiting_subscribes: Vec<(u64, Change)>,
 }
 
 fn status(is_stalled: bool) -> Status {
-    match is_stalled {
-        true => Status::Stalled,
-        false => Status::Connected,
+    if is_stalled {
+        Status::Stalled
+    } else {
+        Status::Connected
     }
 }
 
@@ -90,8 +94,12 @@ impl Connection {
                 Some(own) => subscriptions.insert(filter.detached(), own),
                 None => subscriptions.remove(filter),
             };
-            *acknowledged_subscriptions += usize::from(is_acknowledged(own.as_ref()));
-            *acknowledged_subscriptions -= usize::from(is_acknowledged(before.as_ref()));
+            if is_acknowledged(own.as_ref()) {
+                *acknowledged_subscriptions += 1;
+            }
+            if is_acknowledged(before.as_ref()) {
+                *acknowledged_subscriptions -= 1;
+            }
             if before != own
                 && let Some((group, grant)) =
                     grant_of(filter, |it| Some(subscriptions.get(it)?.options.qos))
@@ -103,7 +111,7 @@ impl Connection {
         self.report_loans();
     }
 
-    /// Ends a pass: reports what it has changed, and what the node has observed of the member.
+    /// Reports finished loans, and whether the client is stalled. Called at the end of each pass.
     pub(super) fn report_to_groups(&mut self) {
         let is_stalled = self.mailbox.member.is_stalled();
         // A resumed session may have jobs of a group that it has left.
@@ -111,7 +119,8 @@ impl Connection {
             return;
         }
         let membership = self.membership.get_or_insert_default();
-        if mem::replace(&mut membership.is_stalled, is_stalled) != is_stalled {
+        if membership.is_stalled != is_stalled {
+            membership.is_stalled = is_stalled;
             if let Some(borrower) = &mut membership.borrower {
                 borrower.set_status(status(is_stalled));
                 if is_stalled {
@@ -119,18 +128,13 @@ impl Connection {
                 }
             }
             if matches!(self.session_store, SessionStore::Hosted(_)) {
-                let (client_id, epoch, tag) =
-                    (self.client.client_id.clone(), self.client.epoch, self.tag());
-                self.command(
-                    self.client.shard,
-                    tag,
-                    &GroupCommand::SetStalled {
-                        client_id,
-                        epoch,
-                        is_stalled,
-                    }
-                    .into(),
-                );
+                let command = GroupCommand::SetStalled {
+                    client_id: self.client.client_id.clone(),
+                    epoch: self.client.epoch,
+                    is_stalled,
+                };
+                let tag = self.tag();
+                self.command(self.client.shard, tag, &command.into());
             }
         }
         self.report_loans();
@@ -147,10 +151,13 @@ impl Connection {
         }
     }
 
+    /// Returns how many more loans the connection can accept.
     fn free_for_loans(&self) -> u16 {
+        if self.is_finishing() || self.wire.has_ended || self.wire.is_unwritable {
+            return 0;
+        }
         match (&self.session_store, &self.membership) {
-            _ if self.is_finishing() || self.wire.has_ended || self.wire.is_unwritable => 0,
-            // They would wait in the inbox for as long as the client does not read.
+            // Loans would wait in the inbox for as long as the client does not read.
             (_, Some(it)) if it.is_stalled && !self.has_output_capacity() => 0,
             (SessionStore::Transient(session), Some(it)) if it.acknowledged_subscriptions > 0 => {
                 let loans = it.borrower.as_ref().map_or(0, |it| it.state().loans.len());
@@ -171,9 +178,9 @@ impl Connection {
             return;
         };
         // While a report is in flight, outcomes gather until they are half of the window.
-        let owed = self.sender.unacknowledged();
+        let unacknowledged = self.sender.unacknowledged();
         let is_urgent =
-            borrower.is_changed() || borrower.unreported() * 2 > owed + usize::from(free);
+            borrower.is_changed() || borrower.unreported() * 2 > unacknowledged + usize::from(free);
         if unconfirmed.is_some() && !is_urgent {
             return;
         }
@@ -183,10 +190,9 @@ impl Connection {
         let tag = self.tag();
         if let Some(membership) = &mut self.membership {
             membership.unconfirmed = Some(tag);
-            membership.unconfirmed_grants = report
-                .grants
-                .as_ref()
-                .map_or(membership.unconfirmed_grants, |_| Some(tag));
+            if report.grants.is_some() {
+                membership.unconfirmed_grants = Some(tag);
+            }
         }
         let member = MemberId {
             shard: self.client.shard.0,
@@ -205,13 +211,12 @@ impl Connection {
         let Some(membership) = &mut self.membership else {
             return;
         };
-        membership.unconfirmed.take_if(|it| *it == tag);
-        if membership
-            .unconfirmed_grants
-            .take_if(|it| *it == tag)
-            .is_some()
-        {
-            for (tag, change) in mem::take(&mut membership.subscribes) {
+        if membership.unconfirmed == Some(tag) {
+            membership.unconfirmed = None;
+        }
+        if membership.unconfirmed_grants == Some(tag) {
+            membership.unconfirmed_grants = None;
+            for (tag, change) in mem::take(&mut membership.waiting_subscribes) {
                 self.await_member_visible(tag, change);
             }
         }
@@ -220,22 +225,19 @@ impl Connection {
     /// Starts the wait for a SUBSCRIBE with shared subscriptions to be visible, once shard 0 knows the
     /// member. Until then, it would find no group for a message (G5).
     pub(super) fn await_member_visible(&mut self, tag: u64, change: Change) {
-        if let Some(membership) = self
-            .membership
-            .as_mut()
-            .filter(|it| it.unconfirmed_grants.is_some())
+        if let Some(membership) = &mut self.membership
+            && membership.unconfirmed_grants.is_some()
         {
-            return membership.subscribes.push((tag, change));
+            membership.waiting_subscribes.push((tag, change));
+            return;
         }
         let own = self.session_store.shard(&self.broker, &self.client);
         let Some(last @ 1..) = own.map(|it| it.with_machine(Machine::last_report)) else {
             return self.await_visible(tag, change);
         };
-        let (broker, local, source) = (
-            Arc::clone(&self.broker),
-            Arc::clone(&self.local),
-            self.client.shard,
-        );
+        let broker = Arc::clone(&self.broker);
+        let local = Arc::clone(&self.local);
+        let source = self.client.shard;
         let waiter = (Arc::clone(&self.mailbox), tag);
         self.local.spawn_until_ended(async move {
             let zero = broker.cluster.shards.shard(ShardId::ZERO);
@@ -247,23 +249,21 @@ impl Connection {
         });
     }
 
-    /// Sends a job, or refuses it.
+    /// Sends a lent job to the client, or rejects the loan.
     pub(super) fn on_loan(&mut self, loan: &Loan, body: &Body) -> Result<(), End> {
-        let subscription = self
-            .membership
-            .as_ref()
-            .and_then(|it| it.subscriptions.get(&*loan.group));
-        let subscription = subscription.filter(|_| self.free_for_loans() > 0);
-        let copy = subscription.and_then(|it| Some((loan.delivery(it), self.lent_message(body)?)));
+        let copy = self.prepare_delivery(loan, body);
         let zero = self.broker.cluster.shards.shard(ShardId::ZERO);
         if copy.is_none() && zero.is_some_and(Shard::has_failed_tables) {
-            // A refusal would let later jobs with the same key pass the unreadable one.
+            // A rejection would let later jobs with the same key pass the unreadable one.
             return Err(End::closed(CloseCause::NodeDown));
         }
         let is_accepted = self
             .borrower()
             .is_some_and(|it| it.accepts(loan, copy.is_some()));
-        let Some((mut delivery, message)) = copy.filter(|_| is_accepted) else {
+        if !is_accepted {
+            return Ok(());
+        }
+        let Some((mut delivery, message)) = copy else {
             return Ok(());
         };
         let (mut outputs, mut position) = (Vec::new(), None);
@@ -295,6 +295,16 @@ impl Connection {
         }
         self.apply_outputs(&mut outputs)?;
         self.send_due(None)
+    }
+
+    /// Returns the delivery and message of a loan, or `None` if the client has unsubscribed, its
+    /// window is full, or the message cannot be read.
+    fn prepare_delivery(&self, loan: &Loan, body: &Body) -> Option<(Delivery, Arc<StoredMessage>)> {
+        let subscription = self.membership.as_ref()?.subscriptions.get(&*loan.group)?;
+        if self.free_for_loans() == 0 {
+            return None;
+        }
+        Some((loan.delivery(subscription), self.lent_message(body)?))
     }
 
     /// Returns the message of a loan, with its expiry time on this node's clock.
@@ -331,7 +341,7 @@ impl Connection {
             .is_ok_and(|len| len <= self.client.packet_bytes_max)
     }
 
-    /// Settles the loans that a transient session has finished with.
+    /// Records the outcomes of the loans that a transient session has finished with.
     pub(super) fn follow_session(&mut self, outputs: &[Output]) {
         if let Some(Membership {
             borrower: Some(borrower),
@@ -345,8 +355,8 @@ impl Connection {
         }
     }
 
-    /// Follows an acknowledgement that may be a decline. A transient session returns the job here, and ends its
-    /// delivery next. A hosted one does both in its shard.
+    /// Returns a job to its group if the acknowledgement declines it. For a transient session, this
+    /// must precede the end of the delivery. A hosted session's shard returns the job itself.
     pub(super) fn follow_decline(&mut self, acknowledgement: Acknowledgement) {
         let Acknowledgement::Decline {
             packet_id, keep_s, ..
@@ -385,10 +395,8 @@ impl Connection {
         let shard = self.session_store.shard(&self.broker, &self.client);
         if shard.is_some_and(|shard| shard.with_machine(|it| it.has(Feature::JobRules))) {
             self.propose_acknowledgements(Duration::ZERO);
-            let (command, tag) = (
-                GroupCommand::WithdrawDeclines(self.client.client_id.clone()),
-                self.tag(),
-            );
+            let command = GroupCommand::WithdrawDeclines(self.client.client_id.clone());
+            let tag = self.tag();
             self.command(self.client.shard, tag, &command.into());
         }
     }

@@ -288,7 +288,7 @@ impl Mailbox {
     }
 
     /// Appends all mail to `into`. Returns the backlog of the live messages taken, which stays
-    /// counted until `settle` is called.
+    /// counted until `set_unsent` is called.
     pub(crate) fn take(&self, into: &mut VecDeque<Mail>) -> Backlog {
         let mut queue = self.lock();
         if into.is_empty() {

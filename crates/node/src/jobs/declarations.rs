@@ -28,5 +28,5 @@ pub(crate) async fn copy_declarations(cluster: &Cluster, shard: ShardId) {
         .filter(|(node, incarnation, down)| *down && is_new(*node, *incarnation))
         .map(|(node, incarnation, _)| Command::NodeDown { node, incarnation })
         .collect();
-    propose_as_leader(&cluster, shard, &commands).await;
+    propose_as_leader(cluster, shard, &commands).await;
 }

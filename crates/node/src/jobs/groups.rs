@@ -1,10 +1,10 @@
 //! The tasks that serve the queues of shared subscriptions (decision 0072).
 
 pub(crate) mod backlog;
+mod capacity;
 mod duties;
 mod grace;
 mod relay;
-mod room;
 pub(crate) mod stalls;
 pub(crate) mod start;
 mod wait;
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use crate::api::groups::GroupMember;
 use crate::jobs::Jobs;
 
-/// A member is stalled if an acknowledgement, or room in its socket, has been awaited for this long.
+/// A member is stalled after this time without acknowledging, or without reading a full socket.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// What this node has observed of the groups.

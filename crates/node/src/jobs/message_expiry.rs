@@ -53,7 +53,7 @@ async fn pass(cluster: &Cluster, replica: &Shard, scan: &mut ExpiryScan) -> Opti
         let Some(commands) = found else {
             return Some(searching);
         };
-        if propose_as_leader(&cluster, shard, &commands).await.len() < commands.len() {
+        if propose_as_leader(cluster, shard, &commands).await.len() < commands.len() {
             return None;
         }
         sleep(ROUND_DELAY).await;

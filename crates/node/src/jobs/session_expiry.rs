@@ -24,7 +24,7 @@ pub(crate) async fn expire_sessions(cluster: &Cluster, shard: ShardId) {
             epoch: due.epoch,
         })
         .collect();
-    let responses = propose_as_leader(&cluster, shard, &commands).await;
+    let responses = propose_as_leader(cluster, shard, &commands).await;
     let expired = responses
         .iter()
         .filter(|response| **response == Response::Done);

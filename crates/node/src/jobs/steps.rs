@@ -68,7 +68,7 @@ pub(crate) async fn log_layout(cluster: &Cluster, shard: ShardId) {
     if !is_due || cluster.leased().is_none() {
         return;
     }
-    let responses = propose_as_leader(&cluster, shard, &[Command::SetLayout(wanted)]).await;
+    let responses = propose_as_leader(cluster, shard, &[Command::SetLayout(wanted)]).await;
     if responses.first() == Some(&Response::Done) {
         let (segment_messages, entry_work) = (wanted.segment_messages, wanted.entry_work);
         tracing::info!(%shard, segment_messages, entry_work, "storage layout set");

@@ -78,10 +78,11 @@ pub(crate) async fn publish_due(jobs: Arc<Jobs>, shard: ShardId) {
 
 /// Publishes one batch. Returns whether more wills may be due immediately.
 async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
-    let Some(replica) = jobs.cluster.shards.shard(shard) else {
+    let cluster = &jobs.cluster;
+    let Some(replica) = cluster.shards.shard(shard) else {
         return false;
     };
-    if !replica.is_leader() || jobs.cluster.serving().is_none() {
+    if !replica.is_leader() || cluster.serving().is_none() {
         return false;
     }
     let now = replica.leader_time();
@@ -93,25 +94,19 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
     if is_late {
         // Advance shard time first: a CONNECT in flight may still cancel the will, in which case it
         // must not be stored.
-        let proposed = jobs
-            .cluster
-            .propose_idempotent(shard, &[Command::Barrier])
-            .await;
+        let proposed = cluster.propose_idempotent(shard, &[Command::Barrier]).await;
         return proposed.is_ok();
-    }
-    if due.is_empty() {
-        return false;
     }
     // Check the lease again, so that the policy has every change that was complete when the wills
     // became due.
-    if jobs.cluster.serving().is_none() {
+    if due.is_empty() || cluster.serving().is_none() {
         return false;
     }
     let (is_full, count) = (due.len() == BATCH_MAX, due.len());
     let (due, denied) = authorize(jobs, due);
     let stored = store_retained(jobs, &due).await;
     // Match under the lease, so that the table has every acknowledged subscription (G5).
-    let Some(local) = jobs.cluster.serving() else {
+    let Some(local) = cluster.serving() else {
         return false;
     };
     let discarded = denied.iter().map(|(will, _)| discard_will(will));
@@ -122,7 +117,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
         .collect();
     for will in &due {
         let retention = match stored.get(&will.epoch) {
-            None if is_stored(&jobs.cluster, will) => continue,
+            None if is_stored(cluster, will) => continue,
             None => Retention::None,
             Some(retention) => *retention,
         };
@@ -132,11 +127,11 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
         if skips_queues {
             losses.push((commands.len(), will, None));
         }
-        let mut publish = publish_will(&jobs.cluster, &local, will, routes, now);
+        let mut publish = publish_will(cluster, &local, will, routes, now);
         retention.apply_to(&mut publish, skips_queues);
         commands.push(Command::PublishWill(publish));
     }
-    match jobs.cluster.propose_idempotent(shard, &commands).await {
+    match cluster.propose_idempotent(shard, &commands).await {
         Ok(responses) => {
             let claimed = Response::Claimed { claimed: true };
             losses.retain(|(at, ..)| responses.get(*at) == Some(&claimed));

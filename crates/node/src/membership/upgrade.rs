@@ -32,7 +32,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     /// Records the format that every member supports, and returns the version that is due.
-    fn settled(&self, format: u32, grace: Duration) -> u32 {
+    fn version_after_grace(&self, format: u32, grace: Duration) -> u32 {
         let mut common = self.common.lock();
         let since = match *common {
             Some((known, since)) if known == format => since,
@@ -57,11 +57,11 @@ pub(crate) fn due_version(membership: &Membership) -> u32 {
     } else {
         config.upgrade_grace
     };
-    let settled = membership.upgrade.settled(format, grace);
+    let after_grace = membership.upgrade.version_after_grace(format, grace);
     // A cluster has nothing to roll back to below the release that gave it its ID.
     let history = membership.cluster.shards.history().provenance();
     let first_version = history.history().map_or(0, |it| it.first_version);
-    let due = settled.max(first_version.min(format));
+    let due = after_grace.max(first_version.min(format));
     if migration::may_start(&membership.cluster) {
         return due.max(SERVING_VERSION_MIN);
     }
@@ -237,15 +237,15 @@ mod tests {
     #[test]
     fn a_format_is_used_after_the_grace_period() {
         let (upgrade, grace) = (Upgrade::default(), Duration::from_hours(1));
-        assert_eq!(upgrade.settled(4, grace), 0);
-        assert_eq!(upgrade.settled(4, Duration::ZERO), 4);
+        assert_eq!(upgrade.version_after_grace(4, grace), 0);
+        assert_eq!(upgrade.version_after_grace(4, Duration::ZERO), 4);
     }
 
     #[test]
     fn a_rollback_of_one_member_restarts_the_grace_period() {
         let (upgrade, grace) = (Upgrade::default(), Duration::from_hours(1));
         let since = |format| {
-            upgrade.settled(format, grace);
+            upgrade.version_after_grace(format, grace);
             upgrade.common.lock().unwrap().1
         };
         let first = since(4);

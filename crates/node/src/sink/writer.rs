@@ -1,4 +1,8 @@
-//! Writes one declaration of a queue to the destination, one batch at a time.
+//! Writes the queue of a sink to its destination, one batch at a time.
+//!
+//! One loop writes batches and advances the position `done`. Another purges the queue up to that
+//! position, so a write never waits for a commit. A writer serves one declaration of the queue, and
+//! ends when the queue is deleted or declared again.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -29,7 +33,7 @@ const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The least time between two purges of the queue, which each cost a commit.
 const PURGE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The owner's view of a queue, until its declaration changes.
+/// Writes a queue on the node that runs its sink.
 pub(super) struct Writer<'a> {
     broker: &'a Broker,
     sink: &'a SinkConfig,
@@ -38,13 +42,13 @@ pub(super) struct Writer<'a> {
     declared: Declared,
     /// Identifies the positions of this queue. A restore and a recovery change the cluster ID.
     stream: String,
-    /// The destination needs no message up to this position. The checkpoint of a database has reached it.
+    /// All messages up to this position are written, rejected or expired, and may be purged.
     done: watch::Sender<u64>,
 }
 
-/// What one attempt passes on to the next.
+/// The state that is kept when the destination is reopened after a failure.
 #[derive(Default)]
-struct Attempts {
+struct RetryState {
     backoff: Backoff,
     /// The last position of the write that has failed, so that the retry has the same content.
     repeat_until: Option<u64>,
@@ -56,7 +60,7 @@ struct Attempts {
 #[derive(Default)]
 struct Page {
     items: Vec<Item>,
-    /// The positions of the messages before them that have expired.
+    /// The positions of the expired messages that precede `items`.
     expired: Vec<u64>,
 }
 
@@ -95,7 +99,7 @@ impl<'a> Writer<'a> {
         tokio::select! {
             () = has_changed => {}
             () = self.purge() => {}
-            () = self.retry() => {}
+            () = self.write_with_retries() => {}
         }
     }
 
@@ -130,19 +134,19 @@ impl<'a> Writer<'a> {
     }
 
     /// Opens the destination and writes to it, again after each failure. Returns if the queue has changed.
-    async fn retry(&self) {
-        let (name, mut attempts) = (self.sink.name.as_str(), Attempts::default());
+    async fn write_with_retries(&self) {
+        let (name, mut retry) = (self.sink.name.as_str(), RetryState::default());
         loop {
-            let Err(error) = self.attempt(&mut attempts).await;
+            let Err(error) = self.write_until_error(&mut retry).await;
             if matches!(error, SinkError::Queue(QueueError::Changed)) {
                 return;
             }
             // Only a success resets the delay.
-            let delay = attempts
+            let delay = retry
                 .backoff
                 .next_delay(Duration::ZERO)
                 .max(error.retry_after());
-            attempts.has_failed = true;
+            retry.has_failed = true;
             let reason = error.to_string();
             tracing::warn!(name, reason, again_in = ?delay, "sink cannot write");
             self.broker
@@ -153,7 +157,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    async fn attempt(&self, attempts: &mut Attempts) -> Result<Infallible, SinkError> {
+    async fn write_until_error(&self, retry: &mut RetryState) -> Result<Infallible, SinkError> {
         let (destination, checkpoint) = Destination::open(self.sink, &self.stream).await?;
         if let Some(checkpoint) = checkpoint {
             self.resume_at(checkpoint).await?;
@@ -161,8 +165,8 @@ impl<'a> Writer<'a> {
                 .await?;
         }
         loop {
-            let max = attempts.batch_limit.within(destination.batch_max());
-            let page = block_in_place(|| self.read(max, attempts.repeat_until))?;
+            let max = retry.batch_limit.within(destination.batch_max());
+            let page = block_in_place(|| self.read(max, retry.repeat_until))?;
             let has_queued = !page.items.is_empty() || !page.expired.is_empty();
             if let Some(&last) = page.expired.last() {
                 destination.advance(self.sink, last).await?;
@@ -170,32 +174,32 @@ impl<'a> Writer<'a> {
                 let (sinks, expired) = (&self.broker.connectors.sinks, page.expired.len());
                 sinks.add_dropped(&self.sink.name, LossCause::Expired, expired);
             }
-            self.write(&destination, &page.items, attempts, &mut 0)
-                .await?;
-            if attempts
+            self.write(&destination, &page.items, retry, &mut 0).await?;
+            if retry
                 .repeat_until
                 .is_some_and(|last| !has_queued || last <= *self.done.borrow())
             {
-                attempts.repeat_until = None;
+                retry.repeat_until = None;
                 continue;
             }
             let live = self.buffer.take(max, BATCH_BYTES_MAX);
-            let mut lost = Lost {
+            let mut lost = LossGuard {
                 buffer: self.buffer,
                 total: live.len(),
                 written: 0,
             };
-            self.write(&destination, &live, attempts, &mut lost.written)
+            self.write(&destination, &live, retry, &mut lost.written)
                 .await?;
             if has_queued || !live.is_empty() {
                 continue;
             }
             // Only a request shows that a webhook has recovered.
-            if checkpoint.is_some() || !attempts.has_failed {
-                self.succeed(attempts);
+            if checkpoint.is_some() || !retry.has_failed {
+                self.record_success(retry);
             }
+            let has_work = || self.queue.shard.with_machine(|it| self.has_work(it));
             tokio::select! {
-                () = self.broker.cluster.dispatch.routes.until(|| self.queue.shard.with_machine(|it| self.has_work(it))) => {}
+                () = self.broker.cluster.dispatch.routes.until(has_work) => {}
                 () = self.buffer.arrived() => {}
                 () = destination.closed() => return Err(SinkError::Closed),
             }
@@ -246,8 +250,9 @@ impl<'a> Writer<'a> {
         destination.advance(self.sink, confirmed).await
     }
 
-    fn succeed(&self, attempts: &mut Attempts) {
-        (attempts.backoff, attempts.has_failed) = (Backoff::default(), false);
+    fn record_success(&self, retry: &mut RetryState) {
+        retry.backoff = Backoff::default();
+        retry.has_failed = false;
         self.broker
             .connectors
             .sinks
@@ -263,22 +268,7 @@ impl<'a> Writer<'a> {
         propose(&local, queue.shard.id(), &Command::Barrier)
             .await
             .map_err(QueueError::from)?;
-        let (next, found) = queue.shard.with_machine(|it| {
-            let found = it
-                .deliveries_from(&queue.client_id, checkpoint.position, 1)
-                .and_then(|mut it| it.pop());
-            (
-                it.next_position(&queue.client_id)
-                    .filter(|_| queue.has(it, &self.declared)),
-                found,
-            )
-        });
-        let found = found.filter(|(position, _)| *position == checkpoint.position);
-        let stored = found.and_then(|(_, it)| queue.shard.message(it.body));
-        let differs = stored
-            .filter(|_| checkpoint.digest != 0)
-            .is_some_and(|it| Item::new(None, it.message.clone()).digest() != checkpoint.digest);
-        if differs || checkpoint.position >= next.ok_or(QueueError::Changed)?.max(1) {
+        if !self.matches_queue(checkpoint)? {
             tracing::warn!(
                 name = self.sink.name,
                 "the queue of a sink is older than its checkpoint; starting a new stream"
@@ -290,17 +280,43 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Returns whether the checkpoint can stem from this queue: its position has been assigned, and
+    /// the message there, if it is still stored, has the same digest.
+    fn matches_queue(&self, checkpoint: Checkpoint) -> Result<bool, QueueError> {
+        let queue = self.queue;
+        let (is_declared, next, deliveries) = queue.shard.with_machine(|it| {
+            (
+                queue.has(it, &self.declared),
+                it.next_position(&queue.client_id),
+                it.deliveries_from(&queue.client_id, checkpoint.position, 1),
+            )
+        });
+        if let Some((position, delivery)) = deliveries.and_then(|mut it| it.pop())
+            && position == checkpoint.position
+            && let Some(stored) = queue.shard.message(delivery.body)
+            && checkpoint.digest != 0
+            && Item::new(None, stored.message.clone()).digest() != checkpoint.digest
+        {
+            return Ok(false);
+        }
+        if !is_declared {
+            return Err(QueueError::Changed);
+        }
+        let next = next.ok_or(QueueError::Changed)?;
+        // Position 0 means that nothing has been written.
+        Ok(checkpoint.position == 0 || checkpoint.position < next)
+    }
+
     /// Reads the next messages, up to the position `until`. May block on the disk.
     fn read(&self, max: usize, until: Option<u64>) -> Result<Page, SinkError> {
         let (queue, from) = (self.queue, self.done.borrow().saturating_add(1));
         let deliveries = queue.shard.with_machine(|it| {
-            queue
-                .has(it, &self.declared)
-                .then(|| it.deliveries_from(&queue.client_id, from, max))
-        });
-        let deliveries = deliveries
-            .ok_or(QueueError::Changed)?
-            .ok_or(SinkError::Unreadable(from))?;
+            if !queue.has(it, &self.declared) {
+                return Err(SinkError::from(QueueError::Changed));
+            }
+            it.deliveries_from(&queue.client_id, from, max)
+                .ok_or(SinkError::Unreadable(from))
+        })?;
         let (mut page, mut bytes, now) = (Page::default(), 0_usize, queue.shard.leader_time());
         for (position, delivery) in deliveries {
             if bytes >= BATCH_BYTES_MAX || until.is_some_and(|last| position > last) {
@@ -312,7 +328,7 @@ impl<'a> Writer<'a> {
                     page.items
                         .push(Item::new(Some(position), stored.message.clone()));
                 }
-                // The next page starts with it.
+                // An expired or missing message ends the page, and starts the next one.
                 _ if !page.items.is_empty() => break,
                 None if delivery.body != FREED_BODY => {
                     if self.still_has(position, delivery.body) {
@@ -341,18 +357,20 @@ impl<'a> Writer<'a> {
         &self,
         destination: &Destination<'_>,
         items: &[Item],
-        attempts: &mut Attempts,
+        retry: &mut RetryState,
         finished: &mut usize,
     ) -> Result<(), SinkError> {
         let mut parts = vec![items];
         while let Some(part) = parts.pop()
             && let Some(last) = part.last()
         {
-            attempts.repeat_until = last.position.or(attempts.repeat_until);
+            if last.position.is_some() {
+                retry.repeat_until = last.position;
+            }
             let confirmed = *self.done.borrow();
             let written = match destination.write(self.sink, part).await {
                 Ok(written) => {
-                    attempts.batch_limit.record_success(part.len());
+                    retry.batch_limit.record_success(part.len());
                     self.broker
                         .connectors
                         .sinks
@@ -361,13 +379,13 @@ impl<'a> Writer<'a> {
                 }
                 Err(error) if !error.is_rejection() => {
                     let hint = error.size_hint();
-                    attempts.batch_limit.record_failure(part.len(), hint);
+                    retry.batch_limit.record_failure(part.len(), hint);
                     self.report_failing(part);
                     return Err(error);
                 }
                 Err(error) if part.len() > 1 => {
                     if error.size_hint() == SizeHint::Likely {
-                        let limit = &mut attempts.batch_limit;
+                        let limit = &mut retry.batch_limit;
                         limit.record_failure(part.len(), SizeHint::Likely);
                     }
                     let (first, second) = part.split_at(part.len() / 2);
@@ -376,14 +394,16 @@ impl<'a> Writer<'a> {
                 }
                 Err(error) => {
                     self.report_failing(part);
-                    self.set_aside(destination, last, error).await?
+                    self.dead_letter(destination, last, error).await?
                 }
             };
             *finished = finished.saturating_add(part.len());
-            last.position.inspect(|position| self.advance(*position));
-            attempts.repeat_until = None;
-            self.succeed(attempts);
-            // Behind a pooler, the connection outlasts a failover of the database.
+            if let Some(position) = last.position {
+                self.advance(position);
+            }
+            retry.repeat_until = None;
+            self.record_success(retry);
+            // A connection pooler can hide a database failover, so check for lost rows on each write.
             if let Some(checkpoint) = written.checkpoint {
                 self.report_rollback(destination, checkpoint, confirmed)
                     .await?;
@@ -403,7 +423,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Moves a rejected message to the rejects table or the dead-letter topic.
-    async fn set_aside(
+    async fn dead_letter(
         &self,
         destination: &Destination<'_>,
         item: &Item,
@@ -423,14 +443,15 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Counts the QoS 0 messages of a write that fails or is cancelled. Another attempt could repeat them.
-struct Lost<'a> {
+/// Counts the QoS 0 messages of a failed or canceled write as lost. They are not retried, because
+/// that could duplicate them.
+struct LossGuard<'a> {
     buffer: &'a Buffer<'a>,
     total: usize,
     written: usize,
 }
 
-impl Drop for Lost<'_> {
+impl Drop for LossGuard<'_> {
     fn drop(&mut self) {
         self.buffer
             .count_lost(self.total.saturating_sub(self.written));

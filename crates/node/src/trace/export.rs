@@ -245,8 +245,8 @@ impl Pipeline {
         let rejected = usize::try_from(partial.rejected_spans)
             .unwrap_or(0)
             .min(spans);
-        self.settle(SpanOutcome::Exported, spans.saturating_sub(rejected));
-        self.settle(SpanOutcome::Rejected, rejected);
+        self.record_outcome(SpanOutcome::Exported, spans.saturating_sub(rejected));
+        self.record_outcome(SpanOutcome::Rejected, rejected);
         let has_problem = rejected > 0 || !partial.error_message.is_empty();
         if has_problem && self.partial_warning.is_due() {
             tracing::warn!(
@@ -259,14 +259,14 @@ impl Pipeline {
     }
 
     fn dropped(&self, outcome: SpanOutcome, spans: usize, reason: &ExportError) {
-        self.settle(outcome, spans);
+        self.record_outcome(outcome, spans);
         if self.loss_warning.is_due() {
             let endpoint = &self.collector.endpoint;
             tracing::warn!(%reason, %endpoint, spans, "cannot export spans; dropping them");
         }
     }
 
-    fn settle(&self, outcome: SpanOutcome, spans: usize) {
+    fn record_outcome(&self, outcome: SpanOutcome, spans: usize) {
         self.in_progress.fetch_sub(spans, Ordering::Relaxed);
         (self.count)(outcome, spans);
     }

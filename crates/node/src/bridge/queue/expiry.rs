@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use codec::{Packet, Publish};
 
-use super::{Entry, Queue};
+use super::{Queue, QueuedMessage};
 
-impl Entry {
+impl QueuedMessage {
     /// Returns its element of `Queue::deadlines`, which does not change while it waits.
     pub(super) fn deadline(&self) -> Option<(Instant, u64)> {
         Some((self.lifetime.deadline(&self.publish)?, self.number))
@@ -26,6 +26,6 @@ impl Queue {
         let entry = self.remove(index)?;
         let publish = entry.publish.clone();
         self.suspicion.on_expired(&publish);
-        Some((publish, self.settle(entry, None)))
+        Some((publish, self.release_acks(entry, None)))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use codec::{Ack, Qos};
+use codec::{Ack, Qos, ReasonCode};
 use proptest::prelude::*;
 
 use super::super::forwarder::tests::publish;
@@ -27,12 +27,12 @@ impl Outcome {
 }
 
 /// Queues messages, each a topic and a RETAIN flag, and forwards them for at most `steps`. The target
-/// responds one step later, with the code that `refusal` returns for the time and the message.
+/// responds one step later, with the code that `rejection` returns for the time and the message.
 fn run(
     mut queue: Queue,
     messages: &[(&str, bool)],
     steps: u32,
-    mut refusal: impl FnMut(u32, &Publish) -> Option<ReasonCode>,
+    mut rejection: impl FnMut(u32, &Publish) -> Option<ReasonCode>,
 ) -> Outcome {
     let (start, mut outcome) = (Instant::now(), Outcome::default());
     for (id, (topic, retain)) in (1..).zip(messages) {
@@ -49,8 +49,8 @@ fn run(
         outcome.attempts += sent.len();
         for message in sent {
             let id = message.packet_id.unwrap();
-            let acks = if let Some(code) = refusal(step, &message) {
-                let Refused::Dropped(_, acks) = queue.on_refused(id, code, now).unwrap() else {
+            let acks = if let Some(code) = rejection(step, &message) {
+                let Rejection::Dropped(_, acks) = queue.on_rejected(id, code, now).unwrap() else {
                     continue;
                 };
                 outcome.dropped.push(id.get());
@@ -277,10 +277,10 @@ proptest! {
     #[test]
     fn random_refusals_lose_and_repeat_nothing_and_leave_the_newest_values(
         messages in prop::collection::vec((prop::sample::select(vec!["a", "b", "c"]), any::<bool>()), 1..60),
-        refusals in prop::collection::vec(any::<bool>(), 0..120),
+        rejections in prop::collection::vec(any::<bool>(), 0..120),
     ) {
-        let mut refusals = refusals.into_iter();
-        let outcome = run(queue(), &messages, 1_000_000, |_, _| refusals.next()?.then_some(ReasonCode::QuotaExceeded));
+        let mut rejections = rejections.into_iter();
+        let outcome = run(queue(), &messages, 1_000_000, |_, _| rejections.next()?.then_some(ReasonCode::QuotaExceeded));
         let all = Vec::from_iter((1..).take(messages.len()));
         for mut ids in [outcome.order(), outcome.acknowledged.clone()] {
             ids.sort_unstable();
@@ -296,26 +296,26 @@ proptest! {
 }
 
 proptest! {
-    /// The target refuses at random, and then recovers. A handshake occupies its window until the source
+    /// The target rejects at random, and then recovers. A handshake occupies its window until the source
     /// has the PUBREC.
     #[test]
     fn qos_2_values_drain_and_end_on_the_newest_even_if_the_source_repeats_them(
         window in 1..6_usize,
         topics in prop::collection::vec(prop::sample::select(vec!["a", "b", "c"]), 1..20),
-        refusals in prop::collection::vec(prop::bool::weighted(0.8), 0..80),
+        rejections in prop::collection::vec(prop::bool::weighted(0.8), 0..80),
     ) {
         let (start, mut queue) = (Instant::now(), Queue::new(window, None));
         for (id, topic) in (1..).zip(&topics) {
             let value = Publish { retain: true, ..publish(topic, Some(id), Qos::ExactlyOnce) };
             assert_eq!(queue.push(value, start), None);
         }
-        let (mut refusals, mut stored) = (refusals.into_iter(), BTreeMap::new());
+        let (mut rejections, mut stored) = (rejections.into_iter(), BTreeMap::new());
         for second in 0..3_000 {
             let now = start + Duration::from_secs(second);
             for message in Vec::from_iter(std::iter::from_fn(|| queue.pop(now))) {
                 let id = message.packet_id.unwrap();
-                if refusals.next() == Some(true) {
-                    queue.on_refused(id, ReasonCode::UnspecifiedError, now).unwrap();
+                if rejections.next() == Some(true) {
+                    queue.on_rejected(id, ReasonCode::UnspecifiedError, now).unwrap();
                     continue;
                 }
                 let pubrec = Packet::Pubrec(Ack::success(id));
@@ -346,14 +346,14 @@ fn a_qos_2_value_that_awaits_an_older_one_delays_no_other_topic() {
     let sent = Vec::from_iter(std::iter::from_fn(|| queue.pop(now)?.packet_id));
     assert_eq!(Vec::from_iter(sent.iter().map(|it| it.get())), [1, 3]);
     queue.on_accepted(sent[1], Packet::Pubrec(Ack::success(sent[1])), now);
-    for _ in 0..REFUSALS_PASSED {
+    for _ in 0..REJECTIONS_TO_UNBLOCK {
         queue
-            .on_refused(sent[0], ReasonCode::UnspecifiedError, now)
+            .on_rejected(sent[0], ReasonCode::UnspecifiedError, now)
             .unwrap();
         now += Duration::from_secs(60);
         assert_eq!(queue.pop(now).unwrap().packet_id, Some(sent[0]));
     }
-    assert!(queue.pop(now).is_none() && queue.has_only_aside() && !queue.has_aside(2));
+    assert!(queue.pop(now).is_none() && queue.has_only_deferred() && !queue.has_deferred(2));
 }
 
 #[test]

@@ -60,7 +60,13 @@ fn describe(jobs: &Jobs, group: LentGroup) -> Group {
 
 fn limits_of(limits: SessionLimits) -> GroupLimits {
     GroupLimits {
-        max_messages: Some(limits.queue_messages_max).filter(|max| *max < u32::MAX),
-        max_bytes: Some(limits.queue_bytes_max).filter(|max| *max < u64::MAX),
+        max_messages: match limits.queue_messages_max {
+            u32::MAX => None,
+            max => Some(max),
+        },
+        max_bytes: match limits.queue_bytes_max {
+            u64::MAX => None,
+            max => Some(max),
+        },
     }
 }

@@ -1,4 +1,4 @@
-//! What the leader of a shard does for the queues of groups by its own clock: it returns the jobs of members
+//! The periodic work of a shard's leader for shared subscriptions: it returns the jobs of members
 //! whose grace has ended, advances the timers of jobs, and publishes dead letters.
 
 use std::collections::BTreeMap;
@@ -23,26 +23,32 @@ use crate::jobs::Jobs;
 use crate::metrics::count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The pause that follows the reading of the replica.
+/// The pause after each scan of the replica, in proportion to the time that the scan took.
 const REST: Rest = Rest {
     factor: 10,
     max: Duration::from_secs(1),
 };
 /// The most members that return jobs in one batch.
 const RETURNS_MAX: usize = 256;
-/// The most dead letters in one batch, and their size, which one may exceed.
-const LETTERS_MAX: usize = 256;
-const LETTER_BYTES_MAX: usize = 1 << 20;
+/// The most dead letters in one batch, and their size, which the last one may exceed.
+const DEAD_LETTERS_MAX: usize = 256;
+const DEAD_LETTER_BYTES_MAX: usize = 1 << 20;
 
-/// The grace of each member with jobs, and the member's state when it was last found to have none to return.
-type Graces = BTreeMap<ClientId, (Grace, Option<MemberWithLoans>)>;
+/// What the leader keeps between two scans about a member that has jobs.
+struct TrackedMember {
+    grace: Grace,
+    /// The member's state when it had no job to return. It is skipped until that state changes.
+    finished: Option<MemberWithLoans>,
+}
+
+type TrackedMembers = BTreeMap<ClientId, TrackedMember>;
 
 /// Runs the duties while this node leads the shard, until the node stops.
 pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
     let Some(replica) = jobs.cluster.shards.shard(shard) else {
         return;
     };
-    let mut graces = Graces::new();
+    let mut tracked = TrackedMembers::new();
     loop {
         if shard == ShardId::ZERO
             && replica.with_machine(|it| {
@@ -51,28 +57,34 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
         {
             jobs.cluster.dispatch.routes.address_groups_together();
         }
-        let began = Instant::now();
-        let Some(local) = jobs.cluster.serving().filter(|_| replica.is_leader()) else {
-            graces.clear();
+        let started = Instant::now();
+        let leading = if replica.is_leader() {
+            jobs.cluster.serving()
+        } else {
+            None
+        };
+        let Some(local) = leading else {
+            tracked.clear();
             ticks::pause(POLL_INTERVAL).await;
             continue;
         };
-        let mut commands = returns(&jobs.cluster, replica, &mut graces);
+        let mut commands = return_commands(&jobs.cluster, replica, &mut tracked);
         commands.extend(dead_letter_commands(&jobs.cluster, &local, replica));
         if replica
             .with_machine(Machine::lending_deadline)
             .is_some_and(|at| at <= replica.leader_time())
         {
+            // Any entry advances the shard's clock, which fires the timers that are due.
             commands.push(Command::Barrier);
         }
-        let pause = REST.after(began.elapsed());
+        let pause = REST.after(started.elapsed());
         let responses = propose_as_leader(&jobs.cluster, shard, &commands).await;
         for (response, command) in responses.iter().zip(&commands) {
-            if *response == Response::Done && is_burial(command) {
+            if *response == Response::Done && is_dead_letter(command) {
                 count::groups::dead_letter();
             }
         }
-        if responses.is_empty() || !commands.iter().any(is_burial) {
+        if responses.is_empty() || !commands.iter().any(is_dead_letter) {
             ticks::pause(pause.max(POLL_INTERVAL)).await;
         }
     }
@@ -81,18 +93,22 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
 /// Returns the commands for the members whose grace has ended. A job returns if another member is connected,
 /// or if the job keeps failing and can become a dead letter. Otherwise the member keeps its jobs, and gets
 /// them again under their packet IDs.
-fn returns(cluster: &Cluster, replica: &Shard, graces: &mut Graces) -> Vec<Command> {
+fn return_commands(
+    cluster: &Cluster,
+    replica: &Shard,
+    tracked: &mut TrackedMembers,
+) -> Vec<Command> {
     let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return Vec::new();
     };
-    let (mut known, now, mut commands) = (std::mem::take(graces), Instant::now(), Vec::new());
-    for debtor in replica.with_machine(Machine::hosted_members_with_loans) {
+    let (mut known, now, mut commands) = (std::mem::take(tracked), Instant::now(), Vec::new());
+    for member in replica.with_machine(Machine::hosted_members_with_loans) {
         let MemberWithLoans {
             client_id, epoch, ..
-        } = debtor.clone();
-        let (before, finished) = known.remove(&client_id).unzip();
-        let grace = Grace::after(before, &debtor, now);
-        let mut is_finished = finished.flatten().as_ref() == Some(&debtor);
+        } = member.clone();
+        let before = known.remove(&client_id);
+        let grace = Grace::after(before.as_ref().map(|it| it.grace), &member, now);
+        let mut is_finished = before.is_some_and(|it| it.finished.as_ref() == Some(&member));
         if !is_finished
             && grace.has_ended(cluster.config.mqtt.shared_grace, now)
             && commands.len() < RETURNS_MAX
@@ -100,11 +116,11 @@ fn returns(cluster: &Cluster, replica: &Shard, graces: &mut Graces) -> Vec<Comma
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
             is_finished = groups.is_empty();
             for group in groups {
-                let has_use = zero.with_machine(|it| {
+                let should_return = zero.with_machine(|it| {
                     it.has_other_member(&group, &client_id)
-                        || (grace.was_resumed(&debtor) && it.has_dead_letter_topic(&group))
+                        || (grace.was_resumed(&member) && it.has_dead_letter_topic(&group))
                 });
-                if has_use {
+                if should_return {
                     commands.push(
                         GroupCommand::Return {
                             client_id: client_id.clone(),
@@ -116,12 +132,13 @@ fn returns(cluster: &Cluster, replica: &Shard, graces: &mut Graces) -> Vec<Comma
                 }
             }
         }
-        graces.insert(client_id, (grace, is_finished.then_some(debtor)));
+        let finished = is_finished.then_some(member);
+        tracked.insert(client_id, TrackedMember { grace, finished });
     }
     commands
 }
 
-fn is_burial(command: &Command) -> bool {
+fn is_dead_letter(command: &Command) -> bool {
     matches!(command, Command::Group(it) if matches!(**it, GroupCommand::DeadLetter { .. }))
 }
 
@@ -131,7 +148,7 @@ fn dead_letter_commands(
     replica: &Shard,
 ) -> Vec<Command> {
     let (mut commands, mut bytes) = (Vec::new(), 0_usize);
-    for dead in replica.with_machine(|it| it.dead_jobs(LETTERS_MAX)) {
+    for dead in replica.with_machine(|it| it.dead_jobs(DEAD_LETTERS_MAX)) {
         let Some((stored, publisher)) = replica.message(dead.body).zip(group_queue_id(&dead.group))
         else {
             continue;
@@ -154,7 +171,7 @@ fn dead_letter_commands(
             }
             .into(),
         );
-        if bytes >= LETTER_BYTES_MAX {
+        if bytes >= DEAD_LETTER_BYTES_MAX {
             break;
         }
     }

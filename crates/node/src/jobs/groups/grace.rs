@@ -17,27 +17,27 @@ pub(super) struct Grace {
 }
 
 impl Grace {
-    /// Continues the last observation, or starts another.
-    pub(super) fn after(before: Option<Self>, debtor: &MemberWithLoans, now: Instant) -> Self {
+    /// Updates the grace period `before`, or resets it if the member has finished that job.
+    pub(super) fn after(before: Option<Self>, member: &MemberWithLoans, now: Instant) -> Self {
         // While the member is offline, its oldest job changes only because a part of its jobs has returned.
         let is_same = |it: &Self| {
-            it.position == debtor.oldest || (!debtor.is_connected && it.epoch == debtor.epoch)
+            it.position == member.oldest || (!member.is_connected && it.epoch == member.epoch)
         };
         let mut grace = before.filter(is_same).unwrap_or(Self {
-            position: debtor.oldest,
-            epoch: debtor.epoch,
+            position: member.oldest,
+            epoch: member.epoch,
             started: None,
         });
-        grace.position = debtor.oldest;
-        if !debtor.is_connected || grace.was_resumed(debtor) {
+        grace.position = member.oldest;
+        if !member.is_connected || grace.was_resumed(member) {
             grace.started.get_or_insert(now);
         }
         grace
     }
 
     /// Returns whether the member has reconnected with the job.
-    pub(super) fn was_resumed(&self, debtor: &MemberWithLoans) -> bool {
-        self.epoch != debtor.epoch
+    pub(super) fn was_resumed(&self, member: &MemberWithLoans) -> bool {
+        self.epoch != member.epoch
     }
 
     pub(super) fn has_ended(&self, length: Duration, now: Instant) -> bool {
@@ -54,18 +54,18 @@ mod tests {
 
     /// Returns the second in which a grace of 10 s ends. The function gives the member's epoch, whether it is
     /// connected, and its oldest job.
-    fn end(member: impl Fn(u64) -> (u64, bool, u64)) -> Option<u64> {
+    fn end(state_at: impl Fn(u64) -> (u64, bool, u64)) -> Option<u64> {
         let (start, mut grace) = (Instant::now(), None);
         (0..100).find(|second| {
-            let (epoch, is_connected, oldest) = member(*second);
-            let debtor = MemberWithLoans {
+            let (epoch, is_connected, oldest) = state_at(*second);
+            let member = MemberWithLoans {
                 client_id: ClientId::new("c").unwrap(),
                 epoch: Epoch(epoch),
                 is_connected,
                 oldest,
             };
             let now = start + Duration::from_secs(*second);
-            let next = Grace::after(grace, &debtor, now);
+            let next = Grace::after(grace, &member, now);
             grace.insert(next).has_ended(Duration::from_secs(10), now)
         })
     }

@@ -1,5 +1,5 @@
 //! Passes loans from shard 0 to the sessions of another shard, and their reports back. The leader of that
-//! shard does both, from its own replicas, and may repeat either.
+//! shard does both, from its own replicas, and both are idempotent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until a counter of a replica differs from `known`, or for the idle interval.
-async fn changed(cluster: &Cluster, replica: &Shard, counter: fn(&Machine) -> u64, known: u64) {
+async fn wait_for_change(
+    cluster: &Cluster,
+    replica: &Shard,
+    counter: fn(&Machine) -> u64,
+    known: u64,
+) {
     let routes = &cluster.dispatch.routes;
     let changed = routes.until(|| replica.with_machine(counter) != known);
     timeout_at(ticks::next(IDLE_INTERVAL), changed).await.ok();
@@ -30,11 +35,10 @@ async fn changed(cluster: &Cluster, replica: &Shard, counter: fn(&Machine) -> u6
 
 /// Passes the reports of a shard to shard 0 until the node stops.
 pub(crate) async fn pass_reports(cluster: Arc<Cluster>, source: ShardId) {
-    let Some((own, zero)) = cluster
-        .shards
-        .shard(source)
-        .zip(cluster.shards.shard(ShardId::ZERO))
-    else {
+    let Some(own) = cluster.shards.shard(source) else {
+        return;
+    };
+    let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     let (mut taken, mut deleted_at) = (0, Instant::now());
@@ -65,7 +69,7 @@ pub(crate) async fn pass_reports(cluster: Arc<Cluster>, source: ShardId) {
             .await;
         }
         let Some((&(first, _), &(newest, _))) = reports.first().zip(reports.last()) else {
-            changed(&cluster, own, Machine::last_report, last).await;
+            wait_for_change(&cluster, own, Machine::last_report, last).await;
             continue;
         };
         let take = GroupCommand::TakeReports {
@@ -85,11 +89,10 @@ pub(crate) async fn pass_reports(cluster: Arc<Cluster>, source: ShardId) {
 
 /// Passes the loans for a shard's sessions to it until the node stops.
 pub(crate) async fn pass_loans(cluster: Arc<Cluster>, target: ShardId) {
-    let Some((own, zero)) = cluster
-        .shards
-        .shard(target)
-        .zip(cluster.shards.shard(ShardId::ZERO))
-    else {
+    let Some(own) = cluster.shards.shard(target) else {
+        return;
+    };
+    let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     let mut rotation = 0_usize;
@@ -102,18 +105,19 @@ pub(crate) async fn pass_loans(cluster: Arc<Cluster>, target: ShardId) {
         rotation = rotation.wrapping_add(1);
         let loans = unseen_loans(zero, own, rotation);
         if loans.is_empty() {
-            changed(&cluster, zero, Machine::remote_loan_count, known).await;
-        } else if propose_as_leader(&cluster, target, &[GroupCommand::Borrow(loans).into()])
-            .await
-            .first()
-            != Some(&Response::Done)
-        {
+            wait_for_change(&cluster, zero, Machine::remote_loan_count, known).await;
+            continue;
+        }
+        let command = GroupCommand::Borrow(loans).into();
+        let responses = propose_as_leader(&cluster, target, &[command]).await;
+        if responses.first() != Some(&Response::Done) {
             sleep(RETRY_DELAY).await;
         }
     }
 }
 
-/// Returns a batch of the loans that the sessions of `own` have not seen. The first member rotates.
+/// Returns a batch of the loans that the sessions of `own` have not seen. `rotation` selects the
+/// first member, so that full batches starve none.
 fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
     let members_with_loans = zero.with_machine(|it| it.members_with_loans(own.id()));
     let mut behind = own.with_machine(|it| {
@@ -145,7 +149,7 @@ fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
                 });
                 LoanBody::Carried(Box::new(stored.message.clone()), left_ms)
             } else {
-                // The batch is full, or the loan has ended. The borrower would ignore those behind it.
+                // The batch is full, or the loan has ended. The borrower would ignore loans after a gap.
                 break;
             };
             name_bytes += client_id.as_str().len() + loan.group.as_str().len();

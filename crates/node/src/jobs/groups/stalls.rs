@@ -123,14 +123,13 @@ fn set_stalled(member: &LocalMember, is_stalled: bool) {
     member.mailbox.announce();
 }
 
-/// Disconnects the members that have exceeded the timeout, as far as shard 0 can do without them. Its log
-/// orders the stalls on all nodes, so the last member of a group to stall finds the others stalled.
+/// Disconnects the members that have exceeded the timeout, if others can take their jobs. The log of
+/// shard 0 orders all stalls, so the last member of a group to stall finds the others stalled.
 fn disconnect(cluster: &Cluster, late: &[&LocalMember]) {
-    let Some(zero) = cluster
-        .shards
-        .shard(ShardId::ZERO)
-        .filter(|_| !late.is_empty())
-    else {
+    if late.is_empty() {
+        return;
+    }
+    let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
     let is_lasting = |client_id: &&ClientId| {
@@ -156,11 +155,13 @@ fn disconnect(cluster: &Cluster, late: &[&LocalMember]) {
 
 fn describe(cluster: &Cluster, member: &LocalMember) -> impl Iterator<Item = GroupMember> {
     let load = &member.mailbox.member;
-    let groups = member
-        .groups
-        .iter()
-        .filter(|_| !member.is_hosted || load.is_stalled());
-    groups.map(|group| GroupMember {
+    let is_reported = !member.is_hosted || load.is_stalled();
+    let groups = if is_reported {
+        member.groups.as_slice()
+    } else {
+        &[]
+    };
+    groups.iter().map(|group| GroupMember {
         group: group.as_str().to_owned(),
         client_id: member.client_id.as_str().to_owned(),
         state: if load.is_stalled() {

@@ -12,7 +12,7 @@ use raft_store::{
     ShardId, is_group_queue,
 };
 
-use super::room;
+use super::capacity;
 use crate::base::printable::shortened;
 use crate::base::ticks;
 use crate::cluster::proposal::{propose, propose_as_leader};
@@ -24,7 +24,13 @@ use crate::membership::upgrade;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most members that one batch enrolls, or takes messages from.
 const MEMBERS_MAX: usize = 256;
+/// The most messages that one command moves out of a member's queue.
 const MOVED_MAX: u32 = 2_048;
+
+/// A proposal has failed, or the shard's leader or state has changed. The join must start again.
+#[derive(Debug, thiserror::Error)]
+#[error("the join of a shard was interrupted")]
+struct Interrupted;
 
 /// Starts and joins the shards that this node leads, and joins the node. Ends when all have joined: a
 /// recovery requires a restart.
@@ -57,20 +63,21 @@ pub(crate) async fn run(jobs: Arc<Jobs>) {
             } else if awaited.contains(&Joiner::Shard(shard.id()))
                 && shard.with_machine(Machine::is_lending)
             {
-                join_shard(&jobs, &local, shard, zero).await;
+                // An interrupted join is repeated at the next poll.
+                join_shard(&jobs, &local, shard, zero).await.ok();
             }
         }
     }
 }
 
-/// Starts lending. Only cluster version 9 lets a group keep the room that its members had, so shard 0
-/// first rises to that version if a group needs the room.
+/// Starts lending. Only cluster version 9 lets a group keep the capacity that its members had, so shard 0
+/// first rises to that version if a group needs the capacity.
 async fn start_shard(jobs: &Jobs, shard: &Shard) {
     let mut commands = Vec::new();
     if shard.id() == ShardId::ZERO
         && !shard.with_machine(|it| it.has(Feature::KeptRoom))
         && migration::outdated_peers(&jobs.cluster).is_empty()
-        && let Some(group) = room::group_in_need(&jobs.cluster.shards)
+        && let Some(group) = capacity::group_short_of_capacity(&jobs.cluster.shards)
     {
         let version = Feature::KeptRoom.version();
         tracing::warn!(
@@ -85,39 +92,38 @@ async fn start_shard(jobs: &Jobs, shard: &Shard) {
     propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
 }
 
-/// Returns `None` if it must be repeated.
+/// Enrolls a shard's members, and moves its declared groups and queued jobs to shard 0. Once shard 0
+/// has received them all, records that the shard has joined.
 async fn join_shard(
     jobs: &Jobs,
     local: &LocalIncarnation,
     shard: &Shard,
     zero: &Shard,
-) -> Option<()> {
+) -> Result<(), Interrupted> {
     loop {
         let unenrolled = shard.with_machine(|it| it.unenrolled(MEMBERS_MAX));
         if unenrolled.is_empty() {
             break;
         }
-        propose_as_leader(
-            &jobs.cluster,
-            shard.id(),
-            &[GroupCommand::Enroll(unenrolled).into()],
-        )
-        .await
-        .first()?;
+        let command = GroupCommand::Enroll(unenrolled).into();
+        let responses = propose_as_leader(&jobs.cluster, shard.id(), &[command]).await;
+        if responses.is_empty() {
+            return Err(Interrupted);
+        }
     }
     let last_report = shard.with_machine(Machine::last_report);
     if shard.id() != ShardId::ZERO {
         move_declarations(jobs, local, shard).await?;
     }
     move_backlogs(jobs, shard).await?;
-    lead_until(shard, || !shard.with_machine(Machine::has_unplaced_jobs)).await?;
+    wait_as_leader(shard, || !shard.with_machine(Machine::has_unplaced_jobs)).await?;
     let to_zero = OutboxTarget::Shard(ShardId::ZERO);
     let last_item = shard.with_machine(|it| it.last_outbox_item(to_zero));
-    lead_until(shard, || {
+    wait_as_leader(shard, || {
         shard.with_machine(|it| it.outbox_settled(to_zero) >= last_item)
     })
     .await?;
-    lead_until(shard, || {
+    wait_as_leader(shard, || {
         zero.with_machine(|it| it.reports_taken(shard.id()) >= last_report)
     })
     .await?;
@@ -127,29 +133,35 @@ async fn join_shard(
         &GroupCommand::Joined(Joiner::Shard(shard.id())).into(),
     )
     .await
-    .ok()?;
+    .or(Err(Interrupted))?;
     tracing::info!(shard = %shard.id(), "shared subscriptions now use their queues");
-    Some(())
+    Ok(())
 }
 
-/// Waits for a condition. Returns `None` if this node stops leading the shard first.
-async fn lead_until(shard: &Shard, condition: impl Fn() -> bool) -> Option<()> {
+/// Waits for a condition. Fails if this node stops leading the shard first.
+async fn wait_as_leader(shard: &Shard, condition: impl Fn() -> bool) -> Result<(), Interrupted> {
     while !condition() {
         if !shard.is_leader() {
-            return None;
+            return Err(Interrupted);
         }
         ticks::pause(POLL_INTERVAL).await;
     }
-    Some(())
+    Ok(())
 }
 
-/// Declares the groups of a shard in shard 0, and ends their queues, whose messages follow.
-async fn move_declarations(jobs: &Jobs, local: &LocalIncarnation, shard: &Shard) -> Option<()> {
+/// Declares the groups of a shard in shard 0, and ends their old queues, which sends their
+/// messages to shard 0.
+async fn move_declarations(
+    jobs: &Jobs,
+    local: &LocalIncarnation,
+    shard: &Shard,
+) -> Result<(), Interrupted> {
     for (client_id, group) in shard.with_machine(Machine::declared_queues) {
-        let (limits, view) = shard.with_machine(|it| {
+        let queue = shard.with_machine(|it| {
             it.group_queue_limits(&client_id)
                 .zip(it.session_view(&client_id))
-        })?;
+        });
+        let (limits, view) = queue.ok_or(Interrupted)?;
         let declaration = Declaration {
             messages_max: limits.queue_messages_max,
             bytes_max: limits.queue_bytes_max,
@@ -161,35 +173,40 @@ async fn move_declarations(jobs: &Jobs, local: &LocalIncarnation, shard: &Shard)
             &GroupCommand::Declare(Arc::clone(&group), Some(declaration)).into(),
         )
         .await;
-        (response.ok()? == Response::Done).then_some(())?;
+        if !matches!(response, Ok(Response::Done)) {
+            return Err(Interrupted);
+        }
         // Every node must have the new route before it loses the old one.
         propose(local, ShardId::ZERO, &Command::Barrier)
             .await
-            .ok()?;
+            .or(Err(Interrupted))?;
         jobs.cluster.wait_until_in_force(ShardId::ZERO).await;
-        // A second declaration has put one message in flight, which at QoS 2 would end with the session.
+        // A queue that was declared twice has one message in flight. Return it first, because at
+        // QoS 2 it would be lost with the session.
         let take_sent = GroupCommand::Return {
             client_id,
             epoch: view.epoch,
             group,
         };
         let response = propose(local, shard.id(), &take_sent.into()).await;
-        (response.ok()? == Response::Done).then_some(())?;
+        if !matches!(response, Ok(Response::Done)) {
+            return Err(Interrupted);
+        }
         session_purge::purge_in(&jobs.resources, local, shard.id(), &view)
             .await
-            .ok()?;
+            .or(Err(Interrupted))?;
     }
-    Some(())
+    Ok(())
 }
 
 /// Takes the messages that members have queued, as fast as they leave the outbox.
 ///
-/// A move passes only a limited number of other messages, so the burst of one group can hide that of
+/// A move skips only a limited number of other messages, so the burst of one group can hide that of
 /// another. All groups of a member are therefore tried again for as long as its queue shrinks.
-async fn move_backlogs(jobs: &Jobs, shard: &Shard) -> Option<()> {
+async fn move_backlogs(jobs: &Jobs, shard: &Shard) -> Result<(), Interrupted> {
     let mut queued_before = BTreeMap::new();
     loop {
-        let (mut queued, mut orders) = (BTreeMap::new(), Vec::new());
+        let (mut queued, mut moves) = (BTreeMap::new(), Vec::new());
         for group in shard.with_machine(Machine::shared_groups) {
             for member in group.members {
                 let before = queued_before.get(&member.client_id).copied();
@@ -199,15 +216,15 @@ async fn move_backlogs(jobs: &Jobs, shard: &Shard) -> Option<()> {
                 );
                 let has_shrunk = before.is_none_or(|before| member.queued < before);
                 if has_shrunk && member.queued > 0 && !is_group_queue(&member.client_id) {
-                    orders.push((group.filter.clone(), member.client_id));
+                    moves.push((group.filter.clone(), member.client_id));
                 }
             }
         }
-        if orders.is_empty() {
-            return Some(());
+        if moves.is_empty() {
+            return Ok(());
         }
         queued_before = queued;
-        move_fronts(&jobs.cluster, shard, orders).await?;
+        move_fronts(&jobs.cluster, shard, moves).await?;
     }
 }
 
@@ -216,11 +233,11 @@ async fn move_fronts(
     cluster: &Cluster,
     shard: &Shard,
     mut left: Vec<(TopicFilter, ClientId)>,
-) -> Option<()> {
+) -> Result<(), Interrupted> {
     while !left.is_empty() {
-        lead_until(shard, || !shard.with_machine(Machine::is_deletion_paused)).await?;
+        wait_as_leader(shard, || !shard.with_machine(Machine::is_deletion_paused)).await?;
         let batch = left.split_off(left.len().saturating_sub(MEMBERS_MAX));
-        let orders = batch.into_iter().filter_map(|(filter, client_id)| {
+        let moves = batch.into_iter().filter_map(|(filter, client_id)| {
             let epoch = shard.with_machine(|it| it.session_view(&client_id))?.epoch;
             Some(MoveShared {
                 client_id,
@@ -229,15 +246,17 @@ async fn move_fronts(
                 max: MOVED_MAX,
             })
         });
-        let orders = Vec::from_iter(orders);
-        let commands = Vec::from_iter(orders.iter().cloned().map(Command::MoveShared));
+        let moves = Vec::from_iter(moves);
+        let commands = Vec::from_iter(moves.iter().cloned().map(Command::MoveShared));
         let responses = propose_as_leader(cluster, shard.id(), &commands).await;
-        (responses.len() == orders.len()).then_some(())?;
-        let unfinished = orders
+        if responses.len() != moves.len() {
+            return Err(Interrupted);
+        }
+        let unfinished = moves
             .into_iter()
             .zip(responses.iter())
             .filter(|(_, it)| !matches!(it, Response::Published { matched: 0, .. }));
-        left.extend(unfinished.map(|(order, _)| (order.filter, order.client_id)));
+        left.extend(unfinished.map(|(it, _)| (it.filter, it.client_id)));
     }
-    Some(())
+    Ok(())
 }

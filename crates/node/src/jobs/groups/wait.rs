@@ -2,46 +2,48 @@
 //!
 //! A stall returns the loans that wait behind a full output, and they come back at the end of the line.
 //! TCP shows the progress of a slow reader only in large steps, so it would stall again before it
-//! reached them. Each stall therefore doubles the time to the next, until the output has room.
+//! reached them. Each stall therefore doubles the time to the next, until the output has capacity.
 
 use std::time::{Duration, Instant};
 
 use super::STALLED_AFTER;
 use crate::delivery::member_load::Activity;
 
-/// How long a connection has waited for its client to acknowledge or, if it owes nothing, to read.
+/// How long a connection has waited for its client to acknowledge or, if nothing is
+/// unacknowledged, to read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
     pub(super) activity: Activity,
     since: Instant,
-    /// The length at which it is a stall.
-    patience: Duration,
+    /// The member is stalled once the wait has lasted this long.
+    stall_timeout: Duration,
 }
 
 impl Wait {
     /// Continues the wait of the last check, or starts another.
     pub(super) fn after(before: Option<Self>, activity: Activity, now: Instant) -> Self {
-        let (since, patience) = match before {
-            Some(it) if it.continues(activity) => (it.since, it.patience),
+        let (since, stall_timeout) = match before {
+            Some(it) if it.continues(activity) => (it.since, it.stall_timeout),
             Some(it) if activity.full_at.is_some() && it.is_stalled(now) => {
-                (now, it.patience.saturating_mul(2))
+                (now, it.stall_timeout.saturating_mul(2))
             }
-            Some(it) if activity.full_at.is_some() => (now, it.patience),
+            Some(it) if activity.full_at.is_some() => (now, it.stall_timeout),
             Some(_) | None => (now, STALLED_AFTER),
         };
         Self {
             activity,
             since,
-            patience,
+            stall_timeout,
         }
     }
 
     fn continues(&self, next: Activity) -> bool {
         let before = self.activity;
-        let is_same = match next.owes {
+        let is_same = if next.owes {
             // The time without reading does not count toward that of an acknowledgement.
-            true => before.owes || before.full_at.is_none(),
-            false => next.full_at.is_some() && next.full_at == before.full_at,
+            before.owes || before.full_at.is_none()
+        } else {
+            next.full_at.is_some() && next.full_at == before.full_at
         };
         is_same && next.acknowledged == before.acknowledged
     }
@@ -51,7 +53,7 @@ impl Wait {
     }
 
     pub(super) fn is_stalled(&self, now: Instant) -> bool {
-        self.length(now) >= self.patience
+        self.length(now) >= self.stall_timeout
     }
 }
 
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn the_patience_ends_once_the_output_has_room() {
+    fn the_stall_timeout_resets_once_the_output_has_capacity() {
         assert_eq!(stalls(150, |at| (at / 50, true, 0)), [10, 60, 110]);
         let catches_up = |at: u64| (3, false, if at == 100 { 0 } else { 1 + at / 50 });
         assert_eq!(stalls(150, catches_up), [10, 70, 111]);

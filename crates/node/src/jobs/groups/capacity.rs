@@ -1,12 +1,13 @@
-//! Finds a group whose one queue could be too small for what the queues of its members hold.
+//! The migration to lending merges the queues of a group's members into one. This module finds a
+//! group whose backlog could exceed the limits of that queue.
 
 use std::collections::BTreeMap;
 
 use codec::TopicFilter;
 use raft_store::{Machine, ShardId, Shards, is_group_queue};
 
-/// A backlog is far from a limit while the limit is this many times as large.
-const FAR_FACTOR: u64 = 10;
+/// When several queues are merged, the new limits must be this many times their backlog.
+const HEADROOM_FACTOR: u64 = 10;
 
 /// What a group has before its migration, and the limits of the queue that it gets.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,17 +21,18 @@ struct Backlog {
 }
 
 impl Backlog {
-    /// Returns whether the backlog exceeds its new limits, or has had more room and is not far from them.
-    fn needs_room(self) -> bool {
-        let factor = if self.queues > 1 { FAR_FACTOR } else { 1 };
+    /// Returns whether the backlog exceeds its new limits, or leaves too little headroom.
+    fn needs_capacity(self) -> bool {
+        let factor = if self.queues > 1 { HEADROOM_FACTOR } else { 1 };
         self.messages.saturating_mul(factor) > self.messages_max
             || self.bytes.saturating_mul(factor) > self.bytes_max
     }
 }
 
-/// Returns a group that must keep the room of its members. The queue of a member counts whole for each of
-/// its groups, because only reading it would tell its messages apart. O(members + outbox items).
-pub(super) fn group_in_need(shards: &Shards) -> Option<TopicFilter> {
+/// Returns a group that must keep the combined capacity of its members. A member's whole queue
+/// counts for each of its groups, because attributing the messages would require reading them.
+/// O(members + outbox items).
+pub(super) fn group_short_of_capacity(shards: &Shards) -> Option<TopicFilter> {
     let limits = shards
         .shard(ShardId::ZERO)?
         .with_machine(Machine::queue_limits)?;
@@ -43,7 +45,7 @@ pub(super) fn group_in_need(shards: &Shards) -> Option<TopicFilter> {
     for shard in shards.iter() {
         shard.with_machine(|machine| add_shard(machine, &mut groups, empty));
     }
-    let (group, _) = groups.into_iter().find(|(_, it)| it.needs_room())?;
+    let (group, _) = groups.into_iter().find(|(_, it)| it.needs_capacity())?;
     Some(group)
 }
 
@@ -78,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_backlog_that_is_not_far_from_its_limits_needs_room() {
+    fn only_a_backlog_that_is_near_its_limits_needs_capacity() {
         for (queues, messages, bytes, expected) in [
             (3, 100, 500, false),
             (3, 101, 500, true),
@@ -93,7 +95,7 @@ mod tests {
                 messages_max: 1_000,
                 bytes_max: 5_000,
             };
-            assert_eq!(backlog.needs_room(), expected, "{backlog:?}");
+            assert_eq!(backlog.needs_capacity(), expected, "{backlog:?}");
         }
     }
 }
