@@ -132,15 +132,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  version:
-                    type: string
-                  revision:
-                    type: string
-                  rustc:
-                    type: string
-                required: [version, revision, rustc]
+                $ref: '#/components/schemas/BuildInfo'
       security: []
   /api/v1/me:
     get:
@@ -154,13 +146,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  name:
-                    type: string
-                  role:
-                    $ref: '#/components/schemas/Role'
-                required: [name, role]
+                $ref: '#/components/schemas/Caller'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -207,33 +193,14 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                shard:
-                  type: integer
-                  minimum: 0
-                  maximum: 65535
-                  description: The shard to transfer. The default is all shards.
-                to:
-                  type: integer
-                  minimum: 0
-                  maximum: 65535
-                  description: The ID of the new leader.
-              required: [to]
-              additionalProperties: false
+              $ref: '#/components/schemas/TransferRequest'
       responses:
         '200':
           description: All necessary transfers succeeded.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  moved:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Transfer'
-                required: [moved]
+                $ref: '#/components/schemas/Transfers'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -266,13 +233,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  moved:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Transfer'
-                required: [moved]
+                $ref: '#/components/schemas/Transfers'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -356,11 +317,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                required: [confirmed]
-                properties:
-                  confirmed:
-                    type: boolean
+                $ref: '#/components/schemas/BackupConfirmed'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -386,25 +343,14 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              additionalProperties: false
-              properties:
-                force:
-                  type: boolean
-                  description: Finalize even if members are down. They must be upgraded before they can rejoin.
+              $ref: '#/components/schemas/FinalizeRequest'
       responses:
         '200':
           description: The upgrade is finalized.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  version:
-                    $ref: '#/components/schemas/ClusterVersion'
-                  cluster_id:
-                    type: [string, 'null']
-                required: [version, cluster_id]
+                $ref: '#/components/schemas/UpgradeStatus'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -441,13 +387,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  members:
-                    type: array
-                    items:
-                      type: string
-                required: [members]
+                $ref: '#/components/schemas/MembersAdded'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -480,13 +420,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  node:
-                    type: integer
-                  leaves:
-                    type: boolean
-                required: [node, leaves]
+                $ref: '#/components/schemas/MemberRemoved'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -513,15 +447,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  shards:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Shard'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                required: [shards, incomplete]
+                $ref: '#/components/schemas/Shards'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -552,12 +478,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  shards:
-                    description: The number of shards being compared.
-                    type: integer
-                required: [shards]
+                $ref: '#/components/schemas/ComparisonStarted'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -617,24 +538,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  every_s:
-                    type: integer
-                  samples:
-                    type: array
-                    items:
-                      type: object
-                      properties:
-                        connections:
-                          type: integer
-                        messages_received:
-                          type: integer
-                        messages_sent:
-                          type: integer
-                        messages_dropped:
-                          type: integer
-                      required: [connections, messages_received, messages_sent, messages_dropped]
+                $ref: '#/components/schemas/NodeHistory'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -663,14 +567,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  node:
-                    type: integer
-                  critical:
-                    type: boolean
-                    const: false
-                required: [node, critical]
+                $ref: '#/components/schemas/QuorumCritical'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -727,18 +624,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  clients:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Client'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                  next_cursor:
-                    type: string
-                    description: Absent on the last page.
-                required: [clients, incomplete]
+                $ref: '#/components/schemas/ClientPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -764,32 +650,14 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                timeout_s:
-                  type: [integer, 'null']
-                  minimum: 0
-                  maximum: 4294967295
-                  description: The time that clients have to disconnect. The default is `shutdown.drain_timeout`.
-                force:
-                  type: boolean
-                  default: false
-                  description: Drain the node even if a shard needs it for a majority.
-              required: []
-              additionalProperties: false
+              $ref: '#/components/schemas/DrainRequest'
       responses:
         '200':
           description: The drain has started.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  node:
-                    type: integer
-                  draining:
-                    type: boolean
-                required: [node, draining]
+                $ref: '#/components/schemas/Draining'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -828,13 +696,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  node:
-                    type: integer
-                  draining:
-                    type: boolean
-                required: [node, draining]
+                $ref: '#/components/schemas/Draining'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -893,14 +755,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  node:
-                    type: integer
-                  closed:
-                    type: boolean
-                    description: Whether the disconnection was recorded before the request returned.
-                required: [node, closed]
+                $ref: '#/components/schemas/Kicked'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -929,26 +784,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  client_id:
-                    type: string
-                  user:
-                    type: [string, 'null']
-                    description: The user that owns the session; null for a client without a username.
-                  shard:
-                    type: integer
-                  connected:
-                    type: boolean
-                  node:
-                    type: [integer, 'null']
-                  stored:
-                    anyOf:
-                      - $ref: '#/components/schemas/Session'
-                      - type: 'null'
-                  losses:
-                    $ref: '#/components/schemas/Losses'
-                required: [client_id, user, shard, connected, node, stored]
+                $ref: '#/components/schemas/SessionDetails'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -976,66 +812,14 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                user:
-                  type: [string, 'null']
-                  description: The user that may resume the session. If null, the first client to connect may resume it.
-                expires_in_s:
-                  type: [integer, 'null']
-                  minimum: 1
-                  maximum: 4294967295
-                  description: The remaining lifetime. The default and maximum is `mqtt.session_expiry_max`.
-                subscriptions:
-                  type: array
-                  items:
-                    type: object
-                    properties:
-                      filter:
-                        type: string
-                      qos:
-                        type: integer
-                        minimum: 0
-                        maximum: 2
-                      no_local:
-                        type: boolean
-                      retain_as_published:
-                        type: boolean
-                      identifier:
-                        type: [integer, 'null']
-                    required: [filter, qos]
-                    additionalProperties: false
-                queue:
-                  type: array
-                  description: QoS 1 and QoS 2 messages, oldest first.
-                  items:
-                    type: object
-                    properties:
-                      message:
-                        $ref: '#/components/schemas/NewMessage'
-                      identifiers:
-                        type: array
-                        items:
-                          type: integer
-                    required: [message]
-                    additionalProperties: false
-                queue_offset:
-                  type: [integer, 'null']
-                  minimum: 0
-                  description: Continues an import that has sent this many messages. A part that is already stored is ignored.
-              additionalProperties: false
+              $ref: '#/components/schemas/NewSession'
       responses:
         '200':
           description: The session exists, and its subscriptions are in effect on all nodes.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  created:
-                    type: boolean
-                    description: False if the client already had a session or a connection.
-                required: [created]
+                $ref: '#/components/schemas/SessionImported'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1069,11 +853,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  ended:
-                    type: boolean
-                required: [ended]
+                $ref: '#/components/schemas/SessionEnded'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1102,18 +882,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  stored:
-                    type: boolean
-                    description: False if the session exists only in a node's memory and ends with its connection. Its messages are then not listed.
-                  queue:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Delivery'
-                  next_cursor:
-                    type: string
-                required: [stored, queue]
+                $ref: '#/components/schemas/QueuePage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1139,11 +908,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  purged:
-                    type: integer
-                required: [purged]
+                $ref: '#/components/schemas/QueuePurged'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1174,18 +939,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  stored:
-                    type: boolean
-                    description: False if the session exists only in a node's memory and ends with its connection. Its messages are then not listed.
-                  inflight:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Delivery'
-                  next_cursor:
-                    type: string
-                required: [stored, inflight]
+                $ref: '#/components/schemas/InFlightPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1325,16 +1079,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  retained:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Retained'
-                  next_cursor:
-                    type: string
-                    description: Absent on the last page.
-                required: [retained]
+                $ref: '#/components/schemas/RetainedPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1366,17 +1111,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  cleared:
-                    type: integer
-                  more:
-                    type: boolean
-                    description: Whether more messages match. If so, repeat the request.
-                  next_cursor:
-                    type: string
-                    description: Pass it as `cursor` to continue.
-                required: [cleared, more]
+                $ref: '#/components/schemas/Cleared'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1427,17 +1162,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  cleared:
-                    type: integer
-                  more:
-                    type: boolean
-                    description: Whether more messages match. If so, repeat the request.
-                  next_cursor:
-                    type: string
-                    description: Pass it as `cursor` to continue.
-                required: [cleared, more]
+                $ref: '#/components/schemas/Cleared'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1470,12 +1195,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  matched:
-                    type: boolean
-                    description: Whether any subscription matched the topic.
-                required: [matched]
+                $ref: '#/components/schemas/Published'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1504,24 +1224,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  entries:
-                    type: array
-                    items:
-                      type: object
-                      properties:
-                        key:
-                          type: string
-                        value:
-                          type: string
-                          description: The value in TOML syntax.
-                        origin:
-                          type: string
-                      required: [key, value, origin]
-                  log_level:
-                    type: string
-                required: [entries, log_level]
+                $ref: '#/components/schemas/EffectiveConfig'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1550,24 +1253,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  changed:
-                    type: array
-                    items:
-                      type: string
-                    description: Keys whose new values are in effect.
-                  needs_restart:
-                    type: array
-                    items:
-                      type: string
-                    description: Keys that take effect at the next restart.
-                  warnings:
-                    type: array
-                    items:
-                      type: string
-                    description: Topics of configured ACL rules that probably match nothing.
-                required: [changed, needs_restart]
+                $ref: '#/components/schemas/ConfigReloaded'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1604,17 +1290,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  changed:
-                    type: array
-                    items:
-                      type: string
-                  unchanged:
-                    type: array
-                    items:
-                      type: string
-                required: [changed, unchanged]
+                $ref: '#/components/schemas/TlsReloaded'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1644,25 +1320,14 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                level:
-                  type: string
-                  pattern: ^(error|warn|info|debug|off)(,holdfast::[a-z]+=(error|warn|info|debug))?$
-                  description: A level or a filter, as in `log.level`.
-              required: [level]
-              additionalProperties: false
+              $ref: '#/components/schemas/NewLogLevel'
       responses:
         '200':
           description: The level is in effect.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  level:
-                    type: string
-                required: [level]
+                $ref: '#/components/schemas/LogLevel'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1720,15 +1385,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  alerts:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Alert'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                required: [alerts, incomplete]
+                $ref: '#/components/schemas/Alerts'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1765,34 +1422,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  publishers:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/ClientRate'
-                  receivers:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/ClientRate'
-                  topics:
-                    type: array
-                    description: Estimated from a sample of the published messages.
-                    items:
-                      type: object
-                      properties:
-                        topic:
-                          type: string
-                        rate:
-                          $ref: '#/components/schemas/Rate'
-                      required: [topic, rate]
-                  consumers:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Consumer'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                required: [publishers, receivers, topics, consumers, incomplete]
+                $ref: '#/components/schemas/Top'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1832,15 +1462,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  refusals:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Refusal'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                required: [refusals, incomplete]
+                $ref: '#/components/schemas/Refusals'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1871,31 +1493,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  topics:
-                    type: array
-                    items:
-                      type: object
-                      properties:
-                        topic:
-                          type: string
-                        has_children:
-                          type: boolean
-                        retained:
-                          type: integer
-                          description: The retained messages on this topic and below it.
-                        rate:
-                          $ref: '#/components/schemas/Rate'
-                      required: [topic, has_children, retained, rate]
-                  is_exact:
-                    type: boolean
-                    description: False if there were too many retained messages to count in time.
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                  next_cursor:
-                    type: string
-                required: [topics, is_exact, incomplete]
+                $ref: '#/components/schemas/TopicPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1917,12 +1515,7 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                filter:
-                  type: string
-              required: [filter]
-              additionalProperties: false
+              $ref: '#/components/schemas/NewTail'
       responses:
         '200':
           description: An unbounded stream of events.
@@ -1959,15 +1552,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  bans:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Ban'
-                  next_cursor:
-                    type: string
-                required: [bans]
+                $ref: '#/components/schemas/BanPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -1988,22 +1573,7 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                target:
-                  type: string
-                  description: '`client:ID`, `user:NAME` or `net:NETWORK`.'
-                  pattern: '^((client|user):.+|net:[0-9A-Fa-f:./]+)$'
-                reason:
-                  type: [string, 'null']
-                  maxLength: 256
-                for_s:
-                  type: [integer, 'null']
-                  description: Without it, the ban is permanent.
-                  minimum: 1
-                  maximum: 4294967295
-              required: [target]
-              additionalProperties: false
+              $ref: '#/components/schemas/NewBan'
       responses:
         '200':
           description: Every node enforces the ban.
@@ -2046,11 +1616,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  removed:
-                    type: string
-                required: [removed]
+                $ref: '#/components/schemas/BanRemoved'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2085,17 +1651,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  groups:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Group'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                  next_cursor:
-                    type: string
-                required: [groups, incomplete]
+                $ref: '#/components/schemas/GroupPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2116,48 +1672,14 @@ paths:
         content:
           application/json:
             schema:
-              type: object
-              properties:
-                filter:
-                  type: string
-                  description: A shared subscription, with its `$share/` prefix.
-                  pattern: ^\$share/[a-z]{1,8}/[a-z]{1,8}(/#)?$
-                max_messages:
-                  type: [integer, 'null']
-                  minimum: 1
-                  maximum: 4294967295
-                max_bytes:
-                  type: [integer, 'null']
-                  minimum: 1
-                  maximum: 9007199254740991
-                dead_letter_topic:
-                  type: [string, 'null']
-                  description: The topic for messages that keep failing, or that no member may receive. The group's filter must not match it.
-                  pattern: ^dead-[a-z]{1,8}$
-                max_deliveries:
-                  type: [integer, 'null']
-                  description: The failed deliveries after which a message goes to that topic; 20 by default.
-                  minimum: 1
-                  maximum: 4294967295
-              required: [filter]
-              dependentRequired:
-                max_deliveries: [dead_letter_topic]
-              additionalProperties: false
+              $ref: '#/components/schemas/NewGroup'
       responses:
         '200':
           description: The change is in effect.
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  declared:
-                    type: boolean
-                  dropped:
-                    type: integer
-                    minimum: 0
-                    description: The number of messages that were dropped, because the group had no member and has ended.
-                required: [declared, dropped]
+                $ref: '#/components/schemas/GroupChanged'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2193,15 +1715,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  declared:
-                    type: boolean
-                  dropped:
-                    type: integer
-                    minimum: 0
-                    description: The number of messages that were dropped, because the group had no member and has ended.
-                required: [declared, dropped]
+                $ref: '#/components/schemas/GroupChanged'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2226,15 +1740,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  bridges:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Bridge'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                required: [bridges, incomplete]
+                $ref: '#/components/schemas/Bridges'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2257,15 +1763,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  sinks:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Sink'
-                  incomplete:
-                    $ref: '#/components/schemas/Incomplete'
-                required: [sinks, incomplete]
+                $ref: '#/components/schemas/Sinks'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2295,16 +1793,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  position:
-                    type: integer
-                  topic:
-                    type: string
-                  is_dead_letter:
-                    type: boolean
-                    description: Whether a subscriber of the dead-letter topic has the message.
-                required: [position, topic, is_dead_letter]
+                $ref: '#/components/schemas/Skipped'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2336,15 +1825,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  users:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/User'
-                  next_cursor:
-                    type: string
-                required: [users]
+                $ref: '#/components/schemas/UserPage'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2374,20 +1855,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  added:
-                    type: integer
-                  secrets:
-                    description: The generated secrets by username. They cannot be retrieved later; if the response is lost, repeat the request with `replace`.
-                    type: object
-                    additionalProperties:
-                      type: string
-                  warnings:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/UserWarning'
-                required: [added]
+                $ref: '#/components/schemas/UsersAdded'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2432,18 +1900,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  name:
-                    type: string
-                  secret:
-                    description: The generated secret. It cannot be retrieved later.
-                    type: string
-                  warnings:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/UserWarning'
-                required: [name]
+                $ref: '#/components/schemas/UserChanged'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2483,15 +1940,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  removed:
-                    type: string
-                  warnings:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/UserWarning'
-                required: [removed]
+                $ref: '#/components/schemas/UserRemoved'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2520,22 +1969,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  rules:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Rule'
-                  version:
-                    type: integer
-                  configured:
-                    type: array
-                    items:
-                      $ref: '#/components/schemas/Rule'
-                  denies_by_default:
-                    type: boolean
-                    description: Whether this node denies everything if there are no rules (`auth.acl_default`).
-                required: [rules, version, configured]
+                $ref: '#/components/schemas/Rules'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2567,16 +2001,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  rules:
-                    type: integer
-                  warnings:
-                    type: array
-                    description: Topics of the rules that probably match less than intended, each with the fix.
-                    items:
-                      type: string
-                required: [rules]
+                $ref: '#/components/schemas/RulesReplaced'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2650,14 +2075,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  id:
-                    type: string
-                  until:
-                    type: string
-                    format: date-time
-                required: [id, until]
+                $ref: '#/components/schemas/TraceStarted'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2726,11 +2144,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
-                properties:
-                  stopped:
-                    type: string
-                required: [stopped]
+                $ref: '#/components/schemas/TraceStopped'
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':
@@ -2866,1451 +2280,3208 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
   schemas:
-    NewMessage:
-      type: object
+    # Generated from crates/node/src/api. Do not edit; see docs/recipes.md.
+    Alert:
+      description: A condition that needs an operator's attention.
       properties:
-        topic:
+        detail:
+          description: A human-readable description of the condition.
           type: string
-          minLength: 1
-          pattern: ^[a-zA-Z0-9/_ -]+$
-        payload:
-          type: string
-          description: The payload as text.
-        payload_base64:
-          type: string
-          contentEncoding: base64
-          description: The payload in Base64; mutually exclusive with `payload`.
-          pattern: ^([A-Za-z0-9+/]{4})*$
-        qos:
-          type: integer
-          enum: [0, 1, 2]
-          default: 0
-        retain:
-          type: boolean
-          default: false
-        message_expiry_interval_s:
-          type: [integer, 'null']
-          minimum: 0
-          maximum: 4294967295
-        content_type:
-          type: [string, 'null']
-          pattern: ^[a-z/]*$
-        response_topic:
-          type: [string, 'null']
-        correlation_data_base64:
-          type: [string, 'null']
-          contentEncoding: base64
-        payload_is_utf8:
-          type: boolean
-          default: false
-          description: Sets the Payload Format Indicator.
-        user_properties:
-          type: array
+        name:
+          $ref: '#/components/schemas/AlertName'
+        node:
+          description: The node concerned; `null` for the cluster as a whole.
+          type:
+          - integer
+          - 'null'
+        severity:
+          $ref: '#/components/schemas/Severity'
+      required:
+      - detail
+      - name
+      - node
+      - severity
+      type: object
+    AlertName:
+      description: |-
+        The condition that raised an alert.
+        - `acknowledgements_stalled`: The node's readiness check `progress` fails.
+        - `certificate_expires`: A warning within 14 days of expiry, and critical within 2.
+        - `crl_expires`: A warning in the last quarter of a CRL's lifetime, at most 14 days ahead, and critical for the last seventh of that period.
+        - `delivery_stalled`: `detail` names a client that has a backlog but receives nothing, although its window is free or its input is paused.
+        - `history_conflict`: The node's data directory holds a different history.
+        - `messages_lost`: `detail` names the client.
+        - `node_idle`: The node does not participate in the cluster.
+        - `overload`: The node is low on memory or disk space.
+        - `replicas_differ`: The replicas of a shard hold different data.
+      enum:
+      - bridge_down
+      - disk_low
+      - follower_lags
+      - fsync_slow
+      - job_failing
+      - link_broken
+      - link_slow
+      - member_stalled
+      - node_down
+      - node_not_ready
+      - queue_large
+      - quorum_at_risk
+      - quorum_critical
+      - settings_differ
+      - shard_without_leader
+      - sink_backlog
+      - sink_down
+      - sink_lost_rows
+      - sink_rejecting
+      - sink_removed
+      - acknowledgements_stalled
+      - certificate_expires
+      - crl_expires
+      - delivery_stalled
+      - history_conflict
+      - messages_lost
+      - node_idle
+      - overload
+      - replicas_differ
+      type: string
+    Alerts:
+      description: The alerts that are currently firing.
+      properties:
+        alerts:
           items:
-            type: array
-            items:
-              type: string
-            minItems: 2
-            maxItems: 2
-      required: [topic]
-      additionalProperties: false
-      not:
-        required: [payload, payload_base64]
-    User:
+            $ref: '#/components/schemas/Alert'
+          type: array
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+      required:
+      - alerts
+      - incomplete
       type: object
+    BackupConfirmed:
+      description: The response to `POST /backup/confirm`.
       properties:
+        confirmed:
+          type: boolean
+      required:
+      - confirmed
+      type: object
+    Ban:
+      description: A ban that is in force.
+      properties:
+        by:
+          description: The name of the token that set the ban.
+          type: string
+        created:
+          type: string
+        expires:
+          description: '`null` if it is permanent.'
+          type:
+          - string
+          - 'null'
+        reason:
+          type: string
+        target:
+          description: '`client:ID`, `user:NAME` or `net:NETWORK`.'
+          type: string
+        warning:
+          description: Why the ban probably matches less than intended.
+          type: string
+      required:
+      - by
+      - created
+      - expires
+      - reason
+      - target
+      type: object
+    BanPage:
+      description: One page of `GET /bans`, ordered by target.
+      properties:
+        bans:
+          items:
+            $ref: '#/components/schemas/Ban'
+          type: array
+        next_cursor:
+          type: string
+      required:
+      - bans
+      type: object
+    BanRemoved:
+      description: The response to `DELETE /bans`.
+      properties:
+        removed:
+          type: string
+      required:
+      - removed
+      type: object
+    Bridge:
+      additionalProperties: true
+      description: One direction of a bridge, on one node or in the cluster.
+      properties:
+        backlog:
+          description: The messages that wait in this cluster; `null` for `in`, whose queue is at the remote broker.
+          type:
+          - integer
+          - 'null'
+        direction:
+          description: '`in` or `out`.'
+          type: string
+        dropped:
+          description: The messages dropped since the nodes started, by the bridge or by its full queue.
+          type: integer
+        forwarded:
+          description: The messages forwarded since the nodes started.
+          type: integer
+        last_error:
+          type:
+          - string
+          - 'null'
         name:
           type: string
-        groups:
-          type: array
-          items:
-            type: string
-      required: [name, groups]
-    NewUsers:
-      type: object
-      additionalProperties: false
-      properties:
-        users:
-          type: array
-          minItems: 1
-          items:
-            type: object
-            properties:
-              name:
-                type: string
-                minLength: 1
-                maxLength: 250
-              password:
-                description: Exactly one of `password`, `hash` and `generate` is required.
-                type: string
-                minLength: 1
-              hash:
-                description: A password hash in the format of the password file.
-                type: string
-              generate:
-                description: Generate a secret, and return it in the response.
-                type: boolean
-              groups:
-                description: If omitted, an existing user keeps its groups.
-                type: array
-                items:
-                  type: string
-            required: [name]
-            additionalProperties: false
-        replace:
-          description: Overwrite the password and groups of existing users. Otherwise an existing user fails the request.
-          type: boolean
-      required: [users]
-    RulesPreview:
-      type: object
-      properties:
-        warnings:
-          type: array
-          description: Topics of the rules that probably match less than intended, each with the fix.
-          items:
-            type: string
-        allows_everything:
-          type: boolean
-          description: Whether the change removes the last ACL rule of a node that then allows everything.
-        clients:
-          type: integer
-          description: The number of clients examined, connected or offline.
-        clients_restricted:
-          type: integer
-          description: The clients that may publish or receive less than before.
-        clients_widened:
-          type: integer
-          description: The clients that may publish or receive more than before.
-        clients_disconnected:
-          type: integer
-          description: The clients that are disconnected, because the topic of their will is denied.
-        subscriptions:
-          type: integer
-          description: The subscriptions that lose some or all of their topics, including shared ones.
-        shared_subscriptions:
-          type: integer
-          description: The shared subscriptions that are suspended.
-        queued_messages:
-          type: integer
-          description: The queued and in-flight messages that may no longer be delivered.
-        grace_s:
-          type: integer
-          description: How long those messages are kept for an undo (`auth.acl_grace`).
-        examples:
-          type: array
-          items:
-            type: string
-          description: The client IDs of up to 10 restricted clients.
-        is_estimate:
-          type: boolean
-          description: Whether time ran out, a node did not respond, or an offline session belongs to a token or `auth.http` user.
-        unreachable_nodes:
-          type: array
-          items:
-            type: integer
-          description: The nodes that did not respond. Their clients are judged by their stored sessions only.
-      required: [allows_everything, clients, clients_restricted, clients_widened, clients_disconnected, subscriptions, shared_subscriptions, queued_messages, grace_s, examples, is_estimate, unreachable_nodes]
-    UserWarning:
-      description: A reason why a change to a user has less effect than expected.
-      type: object
-      properties:
-        source:
-          type: string
-          description: The config key that offers another way to log in, or `unknown` if the nodes did not respond.
-        nodes:
-          type: array
-          items:
-            type: integer
-          description: The nodes that it applies to.
-        message:
-          type: string
-          description: A human-readable explanation, with the fix.
-      required: [source, nodes, message]
-    UserChange:
-      description: Omitted fields are left unchanged.
-      type: object
-      additionalProperties: false
-      properties:
-        password:
-          type: string
-          minLength: 1
-        hash:
-          type: string
-        generate:
-          description: Replace the password with a generated secret, and return it in the response.
-          type: boolean
-        groups:
-          type: array
-          items:
-            type: string
-    Rule:
-      description: An ACL rule, as in `[[acl]]`. It has either `allow` or `deny`.
-      type: object
-      additionalProperties: false
-      properties:
-        who:
-          type: string
-        allow:
-          type: array
-          items:
-            type: string
-            enum: [publish, subscribe]
-        deny:
-          type: array
-          items:
-            type: string
-            enum: [publish, subscribe]
-        topics:
-          type: array
-          minItems: 1
-          items:
-            type: string
-      required: [who, topics]
-    NewRules:
-      type: object
-      additionalProperties: false
-      properties:
-        rules:
-          type: array
-          items:
-            $ref: '#/components/schemas/Rule'
-        version:
-          type: integer
-          minimum: 0
-      required: [rules]
-    NewTrace:
-      type: object
-      additionalProperties: false
-      properties:
-        client:
-          type: string
-        topic:
-          type: string
-        for_s:
-          description: The duration in seconds. The default is 300.
-          type: integer
-          minimum: 1
-          maximum: 86400
-    Trace:
-      type: object
-      properties:
-        id:
-          type: string
-        client:
-          type: [string, 'null']
-        topic:
-          type: [string, 'null']
-        until:
-          type: string
-          format: date-time
-        steps:
-          type: array
-          items:
-            type: object
-            properties:
-              at:
-                description: The time of the step, with milliseconds.
-                type: string
-                format: date-time
-              at_us:
-                type: integer
-              node:
-                type: integer
-              step:
-                type: string
-                enum: [received, refused, stored, acknowledged, sent, taken, dropped]
-                description: '`acknowledged` means that the broker acknowledged the message to its publisher, and `taken` that the subscriber acknowledged it.'
-              client_id:
-                type: string
-              topic:
-                type: string
-              message:
-                type: [string, 'null']
-              packet_id:
-                type: [integer, 'null']
-              detail:
-                type: string
-            required: [at, at_us, node, step, client_id, topic, detail]
-        incomplete:
-          $ref: '#/components/schemas/Incomplete'
-      required: [id, until, steps, incomplete]
-    Problem:
-      type: object
-      properties:
-        type:
-          type: string
-          description: Always `about:blank`.
-        title:
-          type: string
-        status:
-          type: integer
-        detail:
-          type: string
-          description: A human-readable explanation.
-        code:
-          type: string
-          enum: [idle, no_quorum, quorum_critical, unknown_outcome]
-          description: The machine-readable cause.
-        required_role:
-          $ref: '#/components/schemas/Role'
         node:
+          description: The node that runs it.
+          type:
+          - integer
+          - 'null'
+        state:
+          $ref: '#/components/schemas/BridgeState'
+          description: A `stalled` bridge gets no response on an open connection. An `inactive` one is not running.
+        state_age_s:
+          description: The time since the state changed.
           type: integer
-          description: The node that is unreachable or needed for a quorum.
-        critical:
-          type: boolean
-          description: True if the cluster needs `node` for a quorum.
-        moved:
-          type: array
-          items:
-            $ref: '#/components/schemas/Transfer'
-          description: The leadership transfers that succeeded, if others failed.
-        failed:
-          type: array
-          items:
-            type: object
-            properties:
-              shard:
-                type: integer
-              to:
-                type: integer
-              reason:
-                type: string
-            required: [shard, to, reason]
-          description: The leadership transfers that failed.
-      required: [type, title, status, detail]
-      description: A problem document (RFC 9457).
-    NewMembers:
+        url:
+          description: The URL that last worked, or else the first one.
+          type: string
+      required:
+      - backlog
+      - direction
+      - dropped
+      - forwarded
+      - last_error
+      - name
+      - node
+      - state
+      - state_age_s
+      - url
       type: object
-      additionalProperties: false
+    BridgeState:
+      description: |-
+        Whether a direction of a bridge forwards messages.
+        - `stalled`: The connection is open, but the bridge makes no progress, or lacks a subscription.
+        - `inactive`: Not running on this node or, for the cluster, on any node that responded.
+      enum:
+      - connected
+      - disconnected
+      - stalled
+      - inactive
+      type: string
+    Bridges:
+      description: Each direction of each bridge.
       properties:
-        members:
-          description: Entries of the form `ID@HOST:PORT`, as in `cluster.peers`.
-          type: array
-          minItems: 1
+        bridges:
           items:
-            type: string
-            examples: ['4@node-4:7400']
-      required: [members]
-    Nothing:
+            $ref: '#/components/schemas/Bridge'
+          type: array
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+      required:
+      - bridges
+      - incomplete
       type: object
-      additionalProperties: false
-      description: An empty object.
-    Incomplete:
-      type: array
-      items:
-        type: integer
-      description: The nodes that did not respond. Data that only they hold is missing.
-    Readiness:
-      type: object
+    BrokenLink:
+      description: A direction in which one running node cannot reach another.
       properties:
-        ready:
-          type: boolean
-        checks:
-          type: array
+        from:
+          type: integer
+        to:
+          type: integer
+      required:
+      - from
+      - to
+      type: object
+    BuildInfo:
+      description: The response to `GET /version`.
+      properties:
+        revision:
+          type: string
+        rustc:
+          type: string
+        version:
+          type: string
+      required:
+      - revision
+      - rustc
+      - version
+      type: object
+    Caller:
+      description: The sender of an admin request, and the response to `GET /me`.
+      properties:
+        name:
+          description: The name that appears in the audit log.
+          type: string
+        role:
+          $ref: '#/components/schemas/Role'
+      required:
+      - name
+      - role
+      type: object
+    Certificate:
+      additionalProperties: true
+      description: The certificate that a listener presents.
+      properties:
+        crls:
+          description: The CRLs for client certificates. Absent if the listener has none.
           items:
-            $ref: '#/components/schemas/Check'
-      required: [ready, checks]
+            $ref: '#/components/schemas/Crl'
+          type: array
+        expires_in_s:
+          description: Negative if the certificate has expired.
+          type: integer
+        listener:
+          description: The name of the listener, or `cluster` for the cluster port.
+          type: string
+        not_after:
+          type: string
+      required:
+      - expires_in_s
+      - listener
+      - not_after
+      type: object
     Check:
-      type: object
+      additionalProperties: true
+      description: The state of one readiness check.
       properties:
         name:
           type: string
         ok:
           type: boolean
-        since:
-          type: string
         reason:
-          type: string
-      required: [name, ok, since, reason]
-    ShardRef:
-      type: object
-      properties:
-        shard:
-          type: integer
-        leader:
-          type: [integer, 'null']
-        preferred_leader:
-          type: [integer, 'null']
-        term:
-          type: integer
-        voters:
-          type: array
-          items:
-            type: integer
-      required: [shard, leader, preferred_leader, term, voters]
-    NodeRef:
-      type: object
-      properties:
-        id:
-          type: integer
-        name:
-          type: [string, 'null']
-        address:
-          type: [string, 'null']
-        revision:
-          type: string
-          description: The commit that the node was built from.
-        answers:
-          type: boolean
-          description: Whether the node responded to the status request.
-        ready:
-          type: boolean
-        state:
-          type: string
-          enum: [ready, not_ready, idle, no_answer]
-          description: '`idle` means that the node runs but does not participate in the cluster. Absent in earlier releases.'
-        reason:
-          type: string
-          description: Why the node is idle or not ready; otherwise empty.
-        replica:
-          type: string
-          description: The node's Raft ID. It initially equals the node ID, and changes when the disk is replaced.
-        drain:
-          anyOf:
-            - $ref: '#/components/schemas/DrainStage'
-            - type: 'null'
-        version:
-          type: [string, 'null']
-        uptime_s:
-          type: [integer, 'null']
-        connections:
-          type: [integer, 'null']
-        shards_led:
-          type: integer
-        membership:
-          type: string
-          enum: [member, joins, leaves, removed]
-          description: Absent in earlier releases.
-        shards_voted_in:
-          type: integer
-          description: The number of shards in which the node is a voter, which shows the progress of a join. Absent in earlier releases.
-        memory:
-          anyOf:
-            - $ref: '#/components/schemas/Memory'
-            - type: 'null'
-        disk:
-          anyOf:
-            - $ref: '#/components/schemas/Disk'
-            - type: 'null'
-      required:
-        - id
-        - name
-        - address
-        - answers
-        - ready
-        - reason
-        - drain
-        - version
-        - uptime_s
-        - connections
-        - shards_led
-        - memory
-        - disk
-    ClusterVersion:
-      type: object
-      description: The cluster version, which determines the log format. After it is raised, nodes cannot be rolled back to an earlier release.
-      properties:
-        active:
-          type: integer
-        next:
-          type: [integer, 'null']
-          description: The version that becomes active after all members have supported it for `cluster.upgrade_grace`; null if `active` is the newest.
-        waits_for:
-          type: array
-          items:
-            type: integer
-          description: The members that are not known to support `next`.
-      required: [active, next, waits_for]
-    Cluster:
-      type: object
-      properties:
-        name:
-          type: string
-        cluster_id:
-          type: [string, 'null']
-          description: A random ID that changes after a restore or recovery. Null until the data of a release without cluster IDs is migrated.
-        history_conflicts:
-          description: Peers whose data directory holds a different history than that of the responding node.
-          type: array
-          items:
-            type: object
-            properties:
-              node:
-                type: integer
-              cluster_id:
-                type: [string, 'null']
-              detail:
-                type: string
-                description: A human-readable description of both histories.
-            required: [node, cluster_id, detail]
-        broken_links:
-          description: Directions in which one running member cannot reach another.
-          type: array
-          items:
-            type: object
-            properties:
-              from:
-                type: integer
-              to:
-                type: integer
-            required: [from, to]
-        asked:
-          type: integer
-          description: The node that served the request.
-        has_quorum:
-          type: boolean
-        failures_tolerated:
-          type: integer
-          description: How many more nodes can fail without an outage.
-        critical_nodes:
-          description: The available nodes that must not be stopped.
-          type: array
-          items:
-            type: integer
-        risks:
-          description: Conditions under which a ready cluster may not survive a failure or a restart.
-          type: array
-          items:
-            type: string
-        differing_settings:
-          description: Settings that should be the same on all nodes, and are not.
-          type: array
-          items:
-            type: object
-            properties:
-              name:
-                type: string
-              values:
-                description: Each value, with the nodes that have it.
-                type: object
-                additionalProperties:
-                  type: array
-                  items:
-                    type: integer
-            required: [name, values]
-        history:
-          description: The last replacement or removal of each node, oldest first.
-          type: array
-          items:
-            type: object
-            properties:
-              at:
-                type: string
-              node:
-                type: integer
-              event:
-                type: string
-                enum: [began_again, removed]
-                description: '`began_again` means that the node started with a new log, after a disk replacement, recovery or restore.'
-            required: [at, node, event]
-        version:
-          $ref: '#/components/schemas/ClusterVersion'
-        nodes:
-          type: array
-          items:
-            $ref: '#/components/schemas/NodeRef'
-        shards:
-          type: array
-          items:
-            $ref: '#/components/schemas/ShardRef'
-        sessions:
-          type: integer
-        sessions_disconnected:
-          type: integer
-        stored_subscriptions:
-          type: integer
-        retained_messages:
-          type: integer
-        retained_system_messages:
-          type: integer
-          description: The number of retained messages under `$SYS`.
-        incomplete:
-          $ref: '#/components/schemas/Incomplete'
-      required:
-        - name
-        - history
-        - asked
-        - has_quorum
-        - nodes
-        - shards
-        - sessions
-        - sessions_disconnected
-        - stored_subscriptions
-        - retained_messages
-        - incomplete
-    Shard:
-      type: object
-      properties:
-        shard:
-          type: integer
-        leader:
-          type: [integer, 'null']
-        preferred_leader:
-          type: [integer, 'null']
-        term:
-          type: integer
-        voters:
-          type: array
-          items:
-            type: integer
-        replicas:
-          type: array
-          items:
-            type: object
-            properties:
-              node:
-                type: integer
-              applied_index:
-                type: integer
-              commit_index:
-                type: integer
-              first_log_index:
-                type: integer
-              lag_entries:
-                type: object
-                additionalProperties:
-                  type: integer
-              checked:
-                description: The last comparison with the other replicas; null if there has been none since the node started.
-                type: [object, 'null']
-                properties:
-                  index:
-                    description: The log index of the comparison; 0 if the replica has not yet reached its first one.
-                    type: integer
-                  hash:
-                    type: [string, 'null']
-                  result:
-                    type: string
-                    enum: [same, different, missed, reading]
-                    description: '`missed` means that the node could not hash its data at that index, and `reading` that it has not finished.'
-                required: [index, hash, result]
-            required: [node, checked, applied_index, commit_index, first_log_index, lag_entries]
-      required: [shard, leader, preferred_leader, term, voters, replicas]
-    Node:
-      type: object
-      properties:
-        admin_port:
-          type: integer
-          description: The port of `admin.bind`.
-        id:
-          type: integer
-        name:
-          type: string
-        address:
-          type: [string, 'null']
-        version:
-          type: string
-        revision:
-          type: string
-        uptime_s:
-          type: integer
-        life:
-          type: [integer, 'null']
-          description: The node's current incarnation, if it has one.
-        ready:
-          type: boolean
-        has_lease:
-          type: boolean
-        settings:
-          description: The settings that should be the same on all nodes.
-          type: object
-          additionalProperties:
-            type: string
-        group_members:
-          description: Up to 1,000 of the node's members of shared subscriptions that have a clean session or are stalled, and fewer if their names are long.
-          type: array
-          items:
-            $ref: '#/components/schemas/GroupMember'
-        stalled_subscribers:
-          description: Up to ten of the node's clients that have a backlog but have received nothing for 10 s, although their window is free or their input is paused.
-          type: array
-          items:
-            type: string
-        bridges:
-          description: The bridges in the node's configuration.
-          type: array
-          items:
-            $ref: '#/components/schemas/Bridge'
-        sinks:
-          description: The sinks in the node's configuration.
-          type: array
-          items:
-            $ref: '#/components/schemas/Sink'
-        slow_fsync_ms:
-          description: The shortest recent fsync; present only while the disk is slow.
-          type: integer
-        links:
-          description: The node's links to its peers.
-          type: array
-          items:
-            type: object
-            properties:
-              node:
-                type: integer
-              round_trip_ms:
-                type: [integer, 'null']
-                description: The shortest recent heartbeat; null if the peer does not respond.
-              connect_error:
-                type: [string, 'null']
-                description: Why a new connection fails, although the established ones work.
-            required: [node]
-        drain:
-          $ref: '#/components/schemas/DrainStage'
-        quorum_critical:
-          type: [string, 'null']
-          description: Why the cluster would lose its quorum without this node; null if it would not.
-        checks:
-          type: array
-          items:
-            $ref: '#/components/schemas/Check'
-        shards:
-          type: array
-          items:
-            allOf:
-              - $ref: '#/components/schemas/ShardRef'
-              - type: object
-                properties:
-                  applied_index:
-                    type: integer
-                  commit_index:
-                    type: integer
-                  first_log_index:
-                    type: integer
-                  lag_entries:
-                    type: object
-                    additionalProperties:
-                      type: integer
-                    description: The number of entries that each follower is behind. Empty unless the node is the leader.
-                  checked:
-                    type: [object, 'null']
-                    description: The last comparison; null if there has been none. Absent in earlier releases.
-                    properties:
-                      index:
-                        type: integer
-                      hash:
-                        type: [string, 'null']
-                      is_final:
-                        type: boolean
-                        description: Whether the node has finished, with or without a hash.
-                    required: [index, hash, is_final]
-                required: [applied_index, commit_index, first_log_index, lag_entries]
-        connections:
-          type: integer
-        packets_received:
-          type: integer
-        packets_sent:
-          type: integer
-        bytes_received:
-          type: integer
-        bytes_sent:
-          type: integer
-        messages_received:
-          type: integer
-          description: Absent in earlier releases.
-        messages_sent:
-          type: integer
-          description: Absent in earlier releases.
-        messages_dropped:
-          type: integer
-        losses:
-          type: array
-          description: The clients that lost the most messages, among those with a loss in the last five minutes.
-          items:
-            allOf:
-              - $ref: '#/components/schemas/Losses'
-              - type: object
-                properties:
-                  client_id:
-                    type: string
-                  user:
-                    type: [string, 'null']
-                required: [client_id, user]
-        memory:
-          $ref: '#/components/schemas/Memory'
-        disk:
-          anyOf:
-            - $ref: '#/components/schemas/Disk'
-            - type: 'null'
-        certificates:
-          type: array
-          items:
-            $ref: '#/components/schemas/Certificate'
-      required:
-        - id
-        - name
-        - address
-        - version
-        - revision
-        - uptime_s
-        - life
-        - ready
-        - has_lease
-        - drain
-        - quorum_critical
-        - checks
-        - shards
-        - connections
-        - packets_received
-        - packets_sent
-        - bytes_received
-        - bytes_sent
-        - messages_dropped
-        - memory
-        - disk
-        - certificates
-    Certificate:
-      type: object
-      properties:
-        listener:
-          type: string
-          description: The name of the listener, or `cluster` for the cluster port.
-        not_after:
-          type: string
-        expires_in_s:
-          type: integer
-          description: Negative if the certificate has expired.
-        crls:
-          type: array
-          description: The CRLs for client certificates. Absent if the listener has none.
-          items:
-            type: object
-            properties:
-              issuer:
-                type: string
-              next_update:
-                type: string
-              expires_in_s:
-                type: integer
-                description: Zero or negative if the CRL has expired.
-              lifetime_s:
-                type: integer
-                description: The length of the whole validity period.
-            required: [issuer, next_update, expires_in_s, lifetime_s]
-      required: [listener, not_after, expires_in_s]
-    Session:
-      type: object
-      properties:
-        expiry_interval_s:
-          type: [integer, 'null']
-          description: Null if the session never expires.
-        expires_in_s:
-          type: [integer, 'null']
-        offline_s:
-          type: [integer, 'null']
-          description: The time since the client disconnected; null if it is connected or its session never expires.
-        subscriptions:
-          type: integer
-        in_flight:
-          type: integer
-        queued:
-          type: integer
-        queued_bytes:
-          type: integer
-        awaiting_pubrel:
-          type: integer
-      required: [expiry_interval_s, expires_in_s, subscriptions, in_flight, queued, queued_bytes, awaiting_pubrel]
-    Connection:
-      type: object
-      properties:
-        address:
-          type: string
-        listener:
+          description: Why the check fails; empty if it passes.
           type: string
         since:
+          description: When the check last changed between passing and failing.
           type: string
-        protocol:
-          type: string
-        keep_alive_s:
-          type: integer
-        user:
-          type: [string, 'null']
-        bytes_received:
-          type: integer
-        bytes_sent:
-          type: integer
-        held_bytes:
-          type: integer
-      required: [address, listener, since, protocol, keep_alive_s, user, bytes_received, bytes_sent, held_bytes]
-    Losses:
+      required:
+      - name
+      - ok
+      - reason
+      - since
       type: object
-      description: The lost messages of a client, as counted by the responding nodes since they started. Absent in earlier releases.
+    Cleared:
+      description: The response to `DELETE /retained` and `DELETE /retained/{topic}`.
       properties:
-        dropped:
+        cleared:
           type: integer
-          description: Messages to the client that were dropped.
-        refused:
-          type: integer
-          description: Messages from the client that were rejected.
-        last_reason:
-          type: [string, 'null']
-          description: The `reason` label of `holdfast_messages_dropped_total`.
-        last_topic:
-          type: [string, 'null']
-          description: Truncated to 128 characters.
-        last_at:
-          type: [string, 'null']
-      required: [dropped, refused, last_reason, last_topic, last_at]
+        more:
+          description: Whether more messages match. If so, repeat the request.
+          type: boolean
+        next_cursor:
+          description: Pass it as `cursor` to continue. Earlier releases omit it.
+          type: string
+      required:
+      - cleared
+      - more
+      type: object
     Client:
-      type: object
+      description: A client that is connected or has a session.
       properties:
         client_id:
           type: string
-        user:
-          type: [string, 'null']
-          description: The user that owns the session; null for a client without a username.
         connected:
           type: boolean
-        node:
-          type: [integer, 'null']
-        shard:
-          type: integer
-        session:
-          anyOf:
-            - $ref: '#/components/schemas/Session'
-            - type: 'null'
-          description: Null if the session ends with its connection.
         connection:
           anyOf:
-            - $ref: '#/components/schemas/Connection'
-            - type: 'null'
+          - $ref: '#/components/schemas/Connection'
+          - type: 'null'
+          description: '`null` if the client is offline or its node did not respond.'
         losses:
           $ref: '#/components/schemas/Losses'
-      required: [client_id, user, connected, node, shard, session, connection]
-    ClientAlone:
-      allOf:
-        - $ref: '#/components/schemas/Client'
-        - type: object
-          properties:
-            incomplete:
-              $ref: '#/components/schemas/Incomplete'
-            last_end:
-              description: The most recent disconnection; null if no node has a record of it.
-              type: [object, 'null']
-              properties:
-                node:
-                  type: integer
-                at:
-                  type: string
-                  format: date-time
-                reason:
-                  type: string
-              required: [node, at, reason]
-          required: [incomplete, last_end]
-    Delivery:
-      type: object
-      properties:
-        position:
-          type: integer
-        state:
-          type: string
-          enum: [queued, awaiting_puback, awaiting_pubrec, awaiting_pubcomp]
-        packet_id:
-          type: [integer, 'null']
-        qos:
-          type: integer
-        retain:
-          type: boolean
-        share:
-          type: [string, 'null']
-        topic:
-          type: [string, 'null']
-        payload_bytes:
-          type: [integer, 'null']
-        age_s:
-          type: integer
-          description: An estimate, at most the uptime of the responding node.
-        preview:
-          type: string
-          description: The first 1 KiB of the payload as text. Absent for the `viewer` role.
-      required: [position, state, packet_id, qos, retain, share, topic, payload_bytes]
-    Subscription:
-      type: object
-      properties:
-        client_id:
-          type: string
-        filter:
-          type: string
-        qos:
-          type: integer
-        no_local:
-          type: boolean
-        retain_as_published:
-          type: boolean
-        retain_handling:
-          type: integer
-        identifier:
-          type: [integer, 'null']
-        stored:
-          type: boolean
-          description: False if the subscription ends with its connection.
-      required: [client_id, filter, qos, no_local, retain_as_published, retain_handling, identifier, stored]
-    Retained:
-      type: object
-      properties:
-        topic:
-          type: string
-        qos:
-          type: integer
-        payload_bytes:
-          type: integer
-        expires_in_s:
-          type: [integer, 'null']
-        version:
-          type: [integer, 'null']
+          description: Earlier releases do not report losses.
+        node:
+          description: The node that holds the connection.
+          type:
+          - integer
+          - 'null'
+        session:
+          anyOf:
+          - $ref: '#/components/schemas/Session'
+          - type: 'null'
+          description: '`null` if the session ends with its connection.'
         shard:
           type: integer
-      required: [topic, qos, payload_bytes, expires_in_s, version, shard]
-    RetainedMessage:
-      allOf:
-        - $ref: '#/components/schemas/Retained'
-        - type: object
-          properties:
-            payload:
-              type: string
-              description: Present if the payload is valid UTF-8. Otherwise `payload_base64` is present.
-            payload_base64:
-              type: string
-            properties:
-              type: object
-              description: The MQTT 5.0 properties.
-              properties:
-                message_expiry_interval_s:
-                  type: [integer, 'null']
-                content_type:
-                  type: [string, 'null']
-                response_topic:
-                  type: [string, 'null']
-                correlation_data_base64:
-                  type: [string, 'null']
-                user_properties:
-                  type: array
-                  items:
-                    type: array
-                    items:
-                      type: string
-                    minItems: 2
-                    maxItems: 2
-              required: [message_expiry_interval_s, content_type, response_topic, correlation_data_base64, user_properties]
-          required: [properties]
-    Rate:
+        user:
+          description: The user that owns the session; null for a client without a username.
+          type:
+          - string
+          - 'null'
+      required:
+      - client_id
+      - connected
+      - connection
+      - node
+      - session
+      - shard
+      - user
       type: object
-      properties:
-        messages_per_s:
-          type: integer
-          description: Over the last 5 to 10 seconds, rounded up.
-        bytes_per_s:
-          type: integer
-          description: Payload bytes.
-        messages_per_min:
-          type: integer
-          description: The same rate at a finer resolution.
-        bytes_per_min:
-          type: integer
-      required: [messages_per_s, bytes_per_s, messages_per_min, bytes_per_min]
-    ClientRate:
-      type: object
+    ClientAlone:
+      description: The response to `GET /clients/{id}`.
       properties:
         client_id:
           type: string
+        connected:
+          type: boolean
+        connection:
+          anyOf:
+          - $ref: '#/components/schemas/Connection'
+          - type: 'null'
+          description: '`null` if the client is offline or its node did not respond.'
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        last_end:
+          anyOf:
+          - $ref: '#/components/schemas/Disconnection'
+          - type: 'null'
+          description: The most recent disconnection; null if no node has a record of it.
+        losses:
+          $ref: '#/components/schemas/Losses'
+          description: Earlier releases do not report losses.
+        node:
+          description: The node that holds the connection.
+          type:
+          - integer
+          - 'null'
+        session:
+          anyOf:
+          - $ref: '#/components/schemas/Session'
+          - type: 'null'
+          description: '`null` if the session ends with its connection.'
+        shard:
+          type: integer
         user:
-          type: [string, 'null']
+          description: The user that owns the session; null for a client without a username.
+          type:
+          - string
+          - 'null'
+      required:
+      - client_id
+      - connected
+      - connection
+      - incomplete
+      - last_end
+      - node
+      - session
+      - shard
+      - user
+      type: object
+    ClientLosses:
+      additionalProperties: true
+      description: A client that has recently lost messages.
+      properties:
+        client_id:
+          type: string
+        dropped:
+          description: Messages to the client that were dropped.
+          type: integer
+        last_at:
+          type:
+          - string
+          - 'null'
+        last_reason:
+          description: The `reason` label of `holdfast_messages_dropped_total`.
+          type:
+          - string
+          - 'null'
+        last_topic:
+          description: Truncated to 128 characters.
+          type:
+          - string
+          - 'null'
+        refused:
+          description: Messages from the client that were rejected.
+          type: integer
+        user:
+          type:
+          - string
+          - 'null'
+      required:
+      - client_id
+      - dropped
+      - last_at
+      - last_reason
+      - last_topic
+      - refused
+      - user
+      type: object
+    ClientPage:
+      description: One page of `GET /clients`.
+      properties:
+        clients:
+          items:
+            $ref: '#/components/schemas/Client'
+          type: array
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        next_cursor:
+          description: Absent on the last page.
+          type: string
+      required:
+      - clients
+      - incomplete
+      type: object
+    ClientRate:
+      description: The messages from or to one connection.
+      properties:
         address:
+          type: string
+        client_id:
           type: string
         node:
           type: integer
         rate:
           $ref: '#/components/schemas/Rate'
-      required: [client_id, user, address, node, rate]
-    Consumer:
+        user:
+          type:
+          - string
+          - 'null'
+      required:
+      - address
+      - client_id
+      - node
+      - rate
+      - user
       type: object
+    Cluster:
+      description: The response to `GET /cluster`.
+      properties:
+        asked:
+          description: The node that served the request.
+          type: integer
+        broken_links:
+          description: Directions in which one running member cannot reach another.
+          items:
+            $ref: '#/components/schemas/BrokenLink'
+          type: array
+        cluster_id:
+          description: A random ID that changes after a restore or recovery. Null until the data of a release without cluster IDs is migrated.
+          type:
+          - string
+          - 'null'
+        critical_nodes:
+          description: The available nodes that must not be stopped.
+          items:
+            type: integer
+          type: array
+        differing_settings:
+          description: Settings that should be the same on all nodes, and are not.
+          items:
+            $ref: '#/components/schemas/DifferingSetting'
+          type: array
+        failures_tolerated:
+          description: How many more nodes can fail without an outage. Absent in earlier releases.
+          type: integer
+        has_quorum:
+          description: Whether the node that served the request is in contact with a majority.
+          type: boolean
+        history:
+          description: The last replacement or removal of each node, oldest first.
+          items:
+            $ref: '#/components/schemas/MemberEvent'
+          type: array
+        history_conflicts:
+          description: Peers whose data directory holds a different history than that of the responding node.
+          items:
+            $ref: '#/components/schemas/HistoryConflict'
+          type: array
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        name:
+          type: string
+        nodes:
+          items:
+            $ref: '#/components/schemas/NodeRef'
+          type: array
+        retained_messages:
+          type: integer
+        retained_system_messages:
+          description: The number of retained messages under `$SYS`.
+          type: integer
+        risks:
+          description: Conditions under which a ready cluster may not survive a failure or a restart.
+          items:
+            type: string
+          type: array
+        sessions:
+          type: integer
+        sessions_disconnected:
+          type: integer
+        shards:
+          items:
+            $ref: '#/components/schemas/ShardRef'
+          type: array
+        stored_subscriptions:
+          type: integer
+        version:
+          $ref: '#/components/schemas/ClusterVersion'
+          description: Earlier releases do not report the cluster version.
+      required:
+      - asked
+      - has_quorum
+      - history
+      - incomplete
+      - name
+      - nodes
+      - retained_messages
+      - sessions
+      - sessions_disconnected
+      - shards
+      - stored_subscriptions
+      type: object
+    ClusterVersion:
+      description: The cluster version, which determines the log format and the available features. After it is raised, nodes cannot be rolled back to an earlier release.
+      properties:
+        active:
+          type: integer
+        next:
+          description: The version that becomes active after all members have supported it for `cluster.upgrade_grace`; null if `active` is the newest.
+          type:
+          - integer
+          - 'null'
+        waits_for:
+          description: The members that are not known to support `next`.
+          items:
+            type: integer
+          type: array
+      required:
+      - active
+      - next
+      - waits_for
+      type: object
+    Comparison:
+      description: The last comparison of one replica with the others.
+      properties:
+        hash:
+          type:
+          - string
+          - 'null'
+        index:
+          description: The log index of the comparison; 0 if the replica has not yet reached its first one.
+          type: integer
+        result:
+          $ref: '#/components/schemas/ComparisonResult'
+          description: '`missed` means that the node could not hash its data at that index, and `reading` that it has not finished.'
+      required:
+      - hash
+      - index
+      - result
+      type: object
+    ComparisonResult:
+      description: |-
+        How a replica compares with the other replicas of its shard.
+        - `same`: Its hash equals that of the majority.
+        - `different`: Its hash differs from that of the majority, or no hash has a majority.
+        - `missed`: The node could not hash its tables at the index of the comparison.
+        - `reading`: The node is still reading its tables.
+      enum:
+      - same
+      - different
+      - missed
+      - reading
+      type: string
+    ComparisonStarted:
+      description: The response to `POST /shards/compare`.
+      properties:
+        shards:
+          description: The number of shards being compared.
+          type: integer
+      required:
+      - shards
+      type: object
+    ConfigEntry:
+      description: One configuration key and its value.
+      properties:
+        key:
+          type: string
+        origin:
+          description: Where the value was set.
+          type: string
+        value:
+          description: The value in TOML syntax.
+          type: string
+      required:
+      - key
+      - origin
+      - value
+      type: object
+    ConfigReloaded:
+      description: The response to `POST /config/reload`.
+      properties:
+        changed:
+          description: Changed keys whose new values are in effect.
+          items:
+            type: string
+          type: array
+        needs_restart:
+          description: Changed keys that take effect at the next restart.
+          items:
+            type: string
+          type: array
+        warnings:
+          description: Topics of configured ACL rules that probably match nothing.
+          items:
+            type: string
+          type: array
+      required:
+      - changed
+      - needs_restart
+      type: object
+    Connection:
+      description: An open connection of a client.
+      properties:
+        address:
+          description: The remote address of the client.
+          type: string
+        bytes_received:
+          type: integer
+        bytes_sent:
+          type: integer
+        held_bytes:
+          description: Memory that the node holds for this connection.
+          type: integer
+        keep_alive_s:
+          type: integer
+        listener:
+          type: string
+        protocol:
+          description: 'The MQTT version: `3.1`, `3.1.1` or `5.0`.'
+          type: string
+        since:
+          type: string
+        user:
+          type:
+          - string
+          - 'null'
+      required:
+      - address
+      - bytes_received
+      - bytes_sent
+      - held_bytes
+      - keep_alive_s
+      - listener
+      - protocol
+      - since
+      - user
+      type: object
+    Consumer:
+      description: A client with messages that it has not acknowledged.
       properties:
         client_id:
           type: string
-        node:
-          type: [integer, 'null']
-          description: Null if the client is offline.
+        in_flight:
+          type: integer
         is_persistent:
           type: boolean
+        node:
+          description: Null if the client is offline.
+          type:
+          - integer
+          - 'null'
+        oldest_age_s:
+          description: An estimate.
+          type:
+          - integer
+          - 'null'
         queued:
           type: integer
         queued_bytes:
           type: integer
-        in_flight:
-          type: integer
-        oldest_age_s:
-          type: [integer, 'null']
-          description: An estimate.
-      required: [client_id, node, is_persistent, queued, queued_bytes, in_flight, oldest_age_s]
-    Refusal:
+      required:
+      - client_id
+      - in_flight
+      - is_persistent
+      - node
+      - oldest_age_s
+      - queued
+      - queued_bytes
       type: object
+    Crl:
+      additionalProperties: true
+      description: A revocation list that a listener checks client certificates against.
+      properties:
+        expires_in_s:
+          description: Zero or negative if the CRL has expired.
+          type: integer
+        issuer:
+          type: string
+        lifetime_s:
+          description: The length of the whole validity period.
+          type: integer
+        next_update:
+          type: string
+      required:
+      - expires_in_s
+      - issuer
+      - lifetime_s
+      - next_update
+      type: object
+    Delivery:
+      description: A message that is queued for a client or in flight to it.
+      properties:
+        age_s:
+          description: An estimate, which is at most the uptime of the responding node.
+          type: integer
+        packet_id:
+          description: '`null` while the message is queued.'
+          type:
+          - integer
+          - 'null'
+        payload_bytes:
+          type:
+          - integer
+          - 'null'
+        position:
+          type: integer
+        preview:
+          description: The first 1 KiB of the payload as text. Absent for the `viewer` role.
+          type: string
+        qos:
+          type: integer
+        retain:
+          type: boolean
+        share:
+          description: The shared subscription that the message was delivered through.
+          type:
+          - string
+          - 'null'
+        state:
+          $ref: '#/components/schemas/DeliveryState'
+        topic:
+          description: '`null` once the message content has been released.'
+          type:
+          - string
+          - 'null'
+      required:
+      - packet_id
+      - payload_bytes
+      - position
+      - qos
+      - retain
+      - share
+      - state
+      - topic
+      type: object
+    DeliveryState:
+      description: The progress of a `Delivery`.
+      enum:
+      - queued
+      - awaiting_puback
+      - awaiting_pubrec
+      - awaiting_pubcomp
+      type: string
+    DifferingSetting:
+      description: A setting that should be the same on all nodes, and is not.
+      properties:
+        name:
+          type: string
+        values:
+          additionalProperties:
+            items:
+              type: integer
+            type: array
+          description: Each value, with the nodes that have it.
+          type: object
+      required:
+      - name
+      - values
+      type: object
+    Disconnection:
+      description: Where, when and why a connection ended.
       properties:
         at:
+          format: date-time
           type: string
-          description: The time of the latest repetition.
         node:
           type: integer
-        action:
-          type: string
-          enum: [connect, publish, subscribe, packet]
-        client_id:
-          type: [string, 'null']
-        user:
-          type: [string, 'null']
-        address:
-          type: string
-        listener:
-          type: string
-        topic:
-          type: [string, 'null']
         reason:
           type: string
-          description: The label of the reason in the metrics.
-        detail:
-          type: string
-          description: Names the ACL rule or the ban, if one has decided.
-        count:
+      required:
+      - at
+      - node
+      - reason
+      type: object
+    Disk:
+      additionalProperties: true
+      description: The file system that holds the data directory.
+      properties:
+        free_bytes:
           type: integer
-      required: [at, node, action, client_id, user, address, listener, topic, reason, detail, count]
-    Ban:
+        limit_bytes:
+          description: The value of `storage.min_free_disk`, if the node reports it.
+          type: integer
+        total_bytes:
+          type: integer
+      required:
+      - free_bytes
+      - total_bytes
       type: object
+    DrainRequest:
+      additionalProperties: false
+      description: The body of `POST /nodes/{id}/drain`.
       properties:
-        target:
+        force:
+          default: false
+          description: Drain the node even if a shard needs it for a majority.
+          type: boolean
+        timeout_s:
+          description: The time that clients have to disconnect. The default is `shutdown.drain_timeout`.
+          maximum: 4294967295
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      type: object
+    DrainStage:
+      description: |-
+        The progress of a drain.
+        - `serving`: No drain is in progress.
+        - `announced`: The node reports that it is not ready, but still accepts connections.
+        - `closed`: The node no longer accepts connections.
+        - `leaving`: The node is disconnecting its clients.
+      enum:
+      - drained
+      - serving
+      - announced
+      - closed
+      - leaving
+      type: string
+    Draining:
+      description: The response to `POST /nodes/{id}/drain` and `POST /nodes/{id}/undrain`.
+      properties:
+        draining:
+          type: boolean
+        node:
+          type: integer
+      required:
+      - draining
+      - node
+      type: object
+    EffectiveConfig:
+      description: The response to `GET /config`.
+      properties:
+        entries:
+          description: The configuration that the node was started with.
+          items:
+            $ref: '#/components/schemas/ConfigEntry'
+          type: array
+        log_level:
+          description: The log filter currently in effect.
           type: string
+      required:
+      - entries
+      - log_level
+      type: object
+    Event:
+      anyOf:
+      - properties:
+          leader:
+            type:
+            - integer
+            - 'null'
+          shard:
+            type: integer
+          term:
+            type: integer
+        required:
+        - leader
+        - shard
+        - term
+        title: leader_changed
+        type: object
+      - properties:
+          life:
+            description: The node's incarnation.
+            type: integer
+          node:
+            type: integer
+        required:
+        - life
+        - node
+        title: node_up
+        type: object
+      - properties:
+          node:
+            type: integer
+        required:
+        - node
+        title: node_down
+        type: object
+      - properties:
+          has_quorum:
+            type: boolean
+        required:
+        - has_quorum
+        title: quorum_changed
+        type: object
+      - properties:
+          stage:
+            $ref: '#/components/schemas/DrainStage'
+        required:
+        - stage
+        title: drain_changed
+        type: object
+      - properties:
+          check:
+            type: string
+          ok:
+            type: boolean
+          reason:
+            type: string
+        required:
+        - check
+        - ok
+        - reason
+        title: check_changed
+        type: object
+      - properties:
+          client_id:
+            type: string
+          node:
+            type: integer
+        required:
+        - client_id
+        - node
+        title: client_taken_over
+        type: object
+      - properties:
+          client_id:
+            type: string
+          node:
+            type: integer
+        required:
+        - client_id
+        - node
+        title: client_kicked
+        type: object
+      - properties:
+          events:
+            description: The number of events that the subscriber missed because it was too slow.
+            type: integer
+        required:
+        - events
+        title: missed
+        type: object
+      description: The `data` line of an event. The title of each alternative is the name in the `event` line.
+      properties:
+        at:
+          description: Absent in `missed`.
+          format: date-time
+          type: string
+      type: object
+    FailedTransfer:
+      description: A leadership transfer that failed.
+      properties:
         reason:
           type: string
-        by:
-          type: string
-          description: The name of the token that set the ban.
-        created:
-          type: string
-        expires:
-          type: [string, 'null']
-        warning:
-          type: string
-          description: Why the ban probably matches less than intended.
-      required: [target, reason, by, created, expires]
-    Group:
+        shard:
+          type: integer
+        to:
+          type: integer
+      required:
+      - reason
+      - shard
+      - to
       type: object
+    FinalizeRequest:
+      additionalProperties: false
+      description: The body of `POST /cluster/upgrade/finalize`.
       properties:
-        filter:
+        force:
+          default: false
+          description: Finalize even if members are down. They must be upgraded before they can rejoin.
+          type: boolean
+      type: object
+    Group:
+      description: A shared subscription and its backlog.
+      properties:
+        dead_letter_topic:
+          description: The topic for messages that no member takes. Absent unless the group is declared with one.
           type: string
         declared:
-          type: [object, 'null']
+          anyOf:
+          - $ref: '#/components/schemas/GroupLimits'
+          - type: 'null'
           description: The limits of the group's queue. Null unless it is declared.
-          properties:
-            max_messages:
-              type: [integer, 'null']
-            max_bytes:
-              type: [integer, 'null']
-          required: [max_messages, max_bytes]
-        messages:
+        filter:
+          description: The whole filter, `$share/NAME/FILTER`.
+          type: string
+        max_deliveries:
+          description: The failed deliveries after which a message goes to `dead_letter_topic`.
           type: integer
-          description: The messages that no member has acknowledged.
-        oldest_age_s:
-          type: [integer, 'null']
-          description: The age of the oldest stored message, at most the uptime of the responding node.
         members:
-          type: array
           description: Up to 100 members. Stalled ones come first, then those with the most messages.
           items:
             $ref: '#/components/schemas/GroupMember'
+          type: array
         members_connected:
           type: integer
-        dead_letter_topic:
-          type: string
-          description: Absent unless the group is declared with one.
-        max_deliveries:
+        messages:
+          description: The messages that no member has acknowledged.
           type: integer
-          description: The failed deliveries after which a message goes to that topic.
-      required: [filter, declared, messages, oldest_age_s, members, members_connected]
-    GroupMember:
+        oldest_age_s:
+          description: The age of the oldest stored message, at most the uptime of the responding node.
+          type:
+          - integer
+          - 'null'
+      required:
+      - declared
+      - filter
+      - members
+      - members_connected
+      - messages
+      - oldest_age_s
       type: object
+    GroupChanged:
+      description: The response to `POST /groups` and `DELETE /groups`.
       properties:
-        group:
-          type: string
+        declared:
+          description: Whether the group is declared now.
+          type: boolean
+        dropped:
+          description: The number of messages that were dropped, because the group had no member and has ended.
+          type: integer
+      required:
+      - declared
+      - dropped
+      type: object
+    GroupLimits:
+      description: The limits of a declared group's queue, within those of every persistent session.
+      properties:
+        max_bytes:
+          type:
+          - integer
+          - 'null'
+        max_messages:
+          type:
+          - integer
+          - 'null'
+      required:
+      - max_bytes
+      - max_messages
+      type: object
+    GroupMember:
+      additionalProperties: true
+      description: One member of a shared subscription.
+      properties:
         client_id:
           type: string
-        state:
+        group:
+          description: The filter of the group.
           type: string
-          enum: [connected, stalled, offline]
-        node:
-          type: [integer, 'null']
         is_persistent:
           type: boolean
         messages:
-          type: integer
           description: The messages of the group that it has not acknowledged.
-      required: [group, client_id, state, node, is_persistent, messages]
-    Bridge:
-      type: object
-      properties:
-        name:
-          type: string
-        direction:
-          type: string
-          description: '`in` or `out`.'
-        state:
-          type: string
-          enum: [connected, stalled, disconnected, inactive]
-          description: A `stalled` bridge gets no response on an open connection. An `inactive` one is not running.
-        state_age_s:
           type: integer
         node:
-          type: [integer, 'null']
-          description: The node that runs it.
-        url:
+          description: The node that it is connected to.
+          type:
+          - integer
+          - 'null'
+        state:
+          $ref: '#/components/schemas/MemberState'
+      required:
+      - client_id
+      - group
+      - is_persistent
+      - messages
+      - node
+      - state
+      type: object
+    GroupPage:
+      description: The response to `GET /groups`.
+      properties:
+        groups:
+          items:
+            $ref: '#/components/schemas/Group'
+          type: array
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        next_cursor:
           type: string
-        backlog:
-          type: [integer, 'null']
-          description: The messages that wait in this cluster. Null for `in`, whose queue is at the remote broker.
-        forwarded:
+      required:
+      - groups
+      - incomplete
+      type: object
+    HistoryConflict:
+      description: A peer whose data directory holds a different history than this node's.
+      properties:
+        cluster_id:
+          type:
+          - string
+          - 'null'
+        detail:
+          description: 'A human-readable description of both histories: their ID, age and size.'
+          type: string
+        node:
           type: integer
+      required:
+      - cluster_id
+      - detail
+      - node
+      type: object
+    InFlightPage:
+      description: One page of `GET /sessions/{id}/inflight`.
+      properties:
+        inflight:
+          items:
+            $ref: '#/components/schemas/Delivery'
+          type: array
+        next_cursor:
+          type: string
+        stored:
+          description: False if the session exists only in a node's memory and ends with its connection. Its messages are then not listed.
+          type: boolean
+      required:
+      - inflight
+      - stored
+      type: object
+    Kicked:
+      description: The response to `DELETE /clients/{id}`.
+      properties:
+        closed:
+          description: Whether the disconnection was recorded before the request returned.
+          type: boolean
+        node:
+          description: The node that held the connection.
+          type: integer
+      required:
+      - closed
+      - node
+      type: object
+    Link:
+      additionalProperties: true
+      description: The link from a node to one peer.
+      properties:
+        connect_error:
+          description: Why a new connection fails, although the established ones work.
+          type:
+          - string
+          - 'null'
+        node:
+          type: integer
+        round_trip_ms:
+          description: The shortest recent heartbeat; `null` if the peer does not respond.
+          type:
+          - integer
+          - 'null'
+      required:
+      - node
+      type: object
+    LogLevel:
+      description: The response to `PUT /log/level`.
+      properties:
+        level:
+          type: string
+      required:
+      - level
+      type: object
+    Losses:
+      description: The lost messages of a client, as counted by the responding nodes since they started. Absent in earlier releases.
+      properties:
         dropped:
+          description: Messages to the client that were dropped.
           type: integer
-          description: The messages dropped by the bridge or by its full queue since the nodes started.
-        last_error:
-          type: [string, 'null']
-      required: [name, direction, state, state_age_s, node, url, backlog, forwarded, dropped, last_error]
-    Sink:
+        last_at:
+          type:
+          - string
+          - 'null'
+        last_reason:
+          description: The `reason` label of `holdfast_messages_dropped_total`.
+          type:
+          - string
+          - 'null'
+        last_topic:
+          description: Truncated to 128 characters.
+          type:
+          - string
+          - 'null'
+        refused:
+          description: Messages from the client that were rejected.
+          type: integer
+      required:
+      - dropped
+      - last_at
+      - last_reason
+      - last_topic
+      - refused
       type: object
+    LostRows:
+      description: The positions of rows that a database had confirmed, and no longer has.
       properties:
+        first_position:
+          type: integer
+        last_position:
+          type: integer
+      required:
+      - first_position
+      - last_position
+      type: object
+    MemberEvent:
+      description: The replacement or removal of a member.
+      properties:
+        at:
+          type: string
+        event:
+          $ref: '#/components/schemas/MemberEventKind'
+          description: '`began_again` means that the node started with a new log, after a disk replacement, recovery or restore.'
+        node:
+          type: integer
+      required:
+      - at
+      - event
+      - node
+      type: object
+    MemberEventKind:
+      description: |-
+        The change that a `MemberEvent` records.
+        - `began_again`: The node started over with an empty log.
+      enum:
+      - removed
+      - began_again
+      type: string
+    MemberRemoved:
+      description: The response to `DELETE /cluster/members/{id}`.
+      properties:
+        leaves:
+          description: 'Always true: the removal has started.'
+          type: boolean
+        node:
+          type: integer
+      required:
+      - leaves
+      - node
+      type: object
+    MemberState:
+      description: |-
+        Whether a member takes messages.
+        - `stalled`: Connected, but it has stopped acknowledging or reading.
+      enum:
+      - connected
+      - offline
+      - stalled
+      type: string
+    MembersAdded:
+      description: 'The response to `POST /cluster/members`: the nodes that may now join.'
+      properties:
+        members:
+          items:
+            type: string
+          type: array
+      required:
+      - members
+      type: object
+    Membership:
+      description: The progress of a node in joining or leaving the cluster.
+      enum:
+      - joins
+      - member
+      - leaves
+      - removed
+      type: string
+    Memory:
+      additionalProperties: true
+      description: The memory use of a node.
+      properties:
+        available_bytes:
+          description: The memory of the machine, or the cgroup limit if that is lower.
+          type:
+          - integer
+          - 'null'
+        used_bytes:
+          description: The resident set size of the process.
+          type:
+          - integer
+          - 'null'
+      required:
+      - available_bytes
+      - used_bytes
+      type: object
+    MessageProperties:
+      description: The MQTT 5.0 properties of a message.
+      properties:
+        content_type:
+          type:
+          - string
+          - 'null'
+        correlation_data_base64:
+          type:
+          - string
+          - 'null'
+        message_expiry_interval_s:
+          type:
+          - integer
+          - 'null'
+        response_topic:
+          type:
+          - string
+          - 'null'
+        user_properties:
+          items:
+            items:
+              type: string
+            maxItems: 2
+            minItems: 2
+            type: array
+          type: array
+      required:
+      - content_type
+      - correlation_data_base64
+      - message_expiry_interval_s
+      - response_topic
+      - user_properties
+      type: object
+    NewBan:
+      additionalProperties: false
+      description: The body of `POST /bans`.
+      properties:
+        for_s:
+          description: Without it, the ban is permanent.
+          maximum: 4294967295
+          minimum: 1
+          type:
+          - integer
+          - 'null'
+        reason:
+          maxLength: 256
+          type:
+          - string
+          - 'null'
+        target:
+          description: '`client:ID`, `user:NAME` or `net:NETWORK`.'
+          pattern: ^((client|user):.+|net:[0-9A-Fa-f:./]+)$
+          type: string
+      required:
+      - target
+      type: object
+    NewGroup:
+      additionalProperties: false
+      dependentRequired:
+        max_deliveries:
+        - dead_letter_topic
+      description: The body of `POST /groups`.
+      properties:
+        dead_letter_topic:
+          description: The topic for messages that keep failing, or that no member may receive. The group's filter must not match it.
+          pattern: ^dead-[a-z]{1,8}$
+          type:
+          - string
+          - 'null'
+        filter:
+          description: A shared subscription, with its `$share/` prefix.
+          pattern: ^\$share/[a-z]{1,8}/[a-z]{1,8}(/#)?$
+          type: string
+        max_bytes:
+          maximum: 9007199254740991
+          minimum: 1
+          type:
+          - integer
+          - 'null'
+        max_deliveries:
+          description: The failed deliveries after which a message goes to `dead_letter_topic`; 20 by default.
+          maximum: 4294967295
+          minimum: 1
+          type:
+          - integer
+          - 'null'
+        max_messages:
+          maximum: 4294967295
+          minimum: 1
+          type:
+          - integer
+          - 'null'
+      required:
+      - filter
+      type: object
+    NewLogLevel:
+      additionalProperties: false
+      description: The body of `PUT /log/level`.
+      properties:
+        level:
+          description: A level or a filter, as in `log.level`.
+          pattern: ^(error|warn|info|debug|off)(,holdfast::[a-z]+=(error|warn|info|debug))?$
+          type: string
+      required:
+      - level
+      type: object
+    NewMembers:
+      additionalProperties: false
+      description: The body of `POST /cluster/members`.
+      properties:
+        members:
+          description: Entries of the form `ID@HOST:PORT`, as in `cluster.peers`.
+          items:
+            examples:
+            - 4@node-4:7400
+            type: string
+          minItems: 1
+          type: array
+      required:
+      - members
+      type: object
+    NewMessage:
+      additionalProperties: false
+      description: The body of `POST /publish`, and a queued message of an imported session.
+      not:
+        required:
+        - payload
+        - payload_base64
+      properties:
+        content_type:
+          pattern: ^[a-z/]*$
+          type:
+          - string
+          - 'null'
+        correlation_data_base64:
+          contentEncoding: base64
+          type:
+          - string
+          - 'null'
+        message_expiry_interval_s:
+          maximum: 4294967295
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        payload:
+          description: The payload as text; mutually exclusive with `payload_base64`.
+          type:
+          - string
+          - 'null'
+        payload_base64:
+          contentEncoding: base64
+          description: The payload in Base64; mutually exclusive with `payload`.
+          pattern: ^([A-Za-z0-9+/]{4})*$
+          type:
+          - string
+          - 'null'
+        payload_is_utf8:
+          default: false
+          description: Sets the Payload Format Indicator.
+          type: boolean
+        qos:
+          default: 0
+          enum:
+          - 0
+          - 1
+          - 2
+          maximum: 255
+          minimum: 0
+          type: integer
+        response_topic:
+          type:
+          - string
+          - 'null'
+        retain:
+          default: false
+          type: boolean
+        topic:
+          minLength: 1
+          pattern: ^[a-zA-Z0-9/_ -]+$
+          type: string
+        user_properties:
+          default: []
+          items:
+            items:
+              type: string
+            maxItems: 2
+            minItems: 2
+            type: array
+          type: array
+      required:
+      - topic
+      type: object
+    NewRules:
+      additionalProperties: false
+      description: The body of `PUT /rules` and `POST /rules/preview`.
+      properties:
+        rules:
+          description: The complete list, in evaluation order.
+          items:
+            $ref: '#/components/schemas/Rule'
+          type: array
+        version:
+          description: The version that these rules replace. If it is omitted, they replace any version.
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      required:
+      - rules
+      type: object
+    NewSession:
+      additionalProperties: false
+      description: 'The body of `PUT /sessions/{id}`: a session imported from another broker.'
+      properties:
+        expires_in_s:
+          description: The remaining lifetime. The default and maximum is `mqtt.session_expiry_max`.
+          maximum: 4294967295
+          minimum: 1
+          type:
+          - integer
+          - 'null'
+        queue:
+          default: []
+          description: QoS 1 and QoS 2 messages, oldest first.
+          items:
+            $ref: '#/components/schemas/QueuedMessage'
+          type: array
+        queue_offset:
+          description: Continues an import that has sent this many messages. A part that is already stored is ignored.
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        subscriptions:
+          default: []
+          items:
+            $ref: '#/components/schemas/NewSubscription'
+          type: array
+        user:
+          description: The user that may resume the session. If null, the first client to connect may resume it.
+          type:
+          - string
+          - 'null'
+      type: object
+    NewSubscription:
+      additionalProperties: false
+      description: A subscription of an imported session.
+      properties:
+        filter:
+          type: string
+        identifier:
+          maximum: 4294967295
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        no_local:
+          default: false
+          type: boolean
+        qos:
+          maximum: 2
+          minimum: 0
+          type: integer
+        retain_as_published:
+          default: false
+          type: boolean
+      required:
+      - filter
+      - qos
+      type: object
+    NewTail:
+      additionalProperties: false
+      description: The body of `POST /topics/tail`.
+      properties:
+        filter:
+          type: string
+      required:
+      - filter
+      type: object
+    NewTrace:
+      additionalProperties: false
+      description: The body of `POST /trace`. Exactly one of `client` and `topic` is required.
+      properties:
+        client:
+          description: The client ID to trace.
+          type:
+          - string
+          - 'null'
+        for_s:
+          description: The duration in seconds. The default is 300.
+          maximum: 86400
+          minimum: 1
+          type:
+          - integer
+          - 'null'
+        topic:
+          description: The topic filter to trace.
+          type:
+          - string
+          - 'null'
+      type: object
+    NewUser:
+      additionalProperties: false
+      description: A user to add. Exactly one of `password`, `hash` and `generate` is required.
+      properties:
+        generate:
+          description: Generate a secret, and return it in the response.
+          type: boolean
+        groups:
+          description: If omitted, an existing user keeps its groups, and a new user has none.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+        hash:
+          description: A password hash in the format of the password file.
+          type:
+          - string
+          - 'null'
+        name:
+          maxLength: 250
+          minLength: 1
+          type: string
+        password:
+          description: Exactly one of `password`, `hash` and `generate` is required.
+          minLength: 1
+          type:
+          - string
+          - 'null'
+      required:
+      - name
+      type: object
+    NewUsers:
+      additionalProperties: false
+      description: The body of `POST /users`.
+      properties:
+        replace:
+          default: false
+          description: Overwrite the password and groups of existing users. Otherwise an existing user fails the request.
+          type: boolean
+        users:
+          items:
+            $ref: '#/components/schemas/NewUser'
+          minItems: 1
+          type: array
+      required:
+      - users
+      type: object
+    Node:
+      additionalProperties: true
+      description: The status report of one node. Counters are totals since the process started.
+      properties:
+        address:
+          description: The address at which peers reach the node.
+          type:
+          - string
+          - 'null'
+        admin_port:
+          description: The port of `admin.bind`.
+          type: integer
+        bridges:
+          description: The bridges in the node's configuration. Absent in earlier releases.
+          items:
+            $ref: '#/components/schemas/Bridge'
+          type: array
+        bytes_received:
+          type: integer
+        bytes_sent:
+          type: integer
+        certificates:
+          items:
+            $ref: '#/components/schemas/Certificate'
+          type: array
+        checks:
+          items:
+            $ref: '#/components/schemas/Check'
+          type: array
+        connections:
+          type: integer
+        disk:
+          anyOf:
+          - $ref: '#/components/schemas/Disk'
+          - type: 'null'
+          description: '`null` if the file system cannot be queried.'
+        drain:
+          $ref: '#/components/schemas/DrainStage'
+        group_members:
+          description: Up to 1,000 of the node's members of shared subscriptions that have a clean session or are stalled, and fewer if their names are long.
+          items:
+            $ref: '#/components/schemas/GroupMember'
+          type: array
+        has_lease:
+          type: boolean
+        id:
+          type: integer
+        life:
+          description: The node's current incarnation, if it has one.
+          type:
+          - integer
+          - 'null'
+        links:
+          description: The node's links to its peers. Absent in earlier releases.
+          items:
+            $ref: '#/components/schemas/Link'
+          type: array
+        losses:
+          description: The clients that lost the most messages, among those with a loss in the last five minutes. Absent in earlier releases.
+          items:
+            $ref: '#/components/schemas/ClientLosses'
+          type: array
+        memory:
+          $ref: '#/components/schemas/Memory'
+        messages_dropped:
+          type: integer
+        messages_received:
+          description: Absent in earlier releases.
+          type: integer
+        messages_sent:
+          description: Absent in earlier releases.
+          type: integer
         name:
           type: string
+        packets_received:
+          type: integer
+        packets_sent:
+          type: integer
+        quorum_critical:
+          description: Why the cluster would lose its quorum without this node; `null` if it would not. The field is required, because its absence must not be read as permission to stop the node.
+          type:
+          - string
+          - 'null'
+        ready:
+          type: boolean
+        revision:
+          type: string
+        settings:
+          additionalProperties:
+            type: string
+          description: The settings that should be the same on all nodes. Absent in earlier releases.
+          type: object
+        shards:
+          items:
+            $ref: '#/components/schemas/ReplicaStatus'
+          type: array
+        sinks:
+          description: The sinks in the node's configuration.
+          items:
+            $ref: '#/components/schemas/Sink'
+          type: array
+        slow_fsync_ms:
+          description: The shortest recent fsync; present only while the disk is slow.
+          type: integer
+        stalled_subscribers:
+          description: Up to ten of the node's clients that have a backlog but have received nothing for 10 s, although their window is free or their input is paused.
+          items:
+            type: string
+          type: array
+        uptime_s:
+          type: integer
+        version:
+          type: string
+      required:
+      - address
+      - bytes_received
+      - bytes_sent
+      - certificates
+      - checks
+      - connections
+      - disk
+      - drain
+      - has_lease
+      - id
+      - life
+      - memory
+      - messages_dropped
+      - name
+      - packets_received
+      - packets_sent
+      - quorum_critical
+      - ready
+      - revision
+      - shards
+      - uptime_s
+      - version
+      type: object
+    NodeHistory:
+      additionalProperties: true
+      description: The response to `GET /nodes/{id}/history`. A node of a release that keeps no history sends its `Node` report instead, so both fields may be absent.
+      properties:
+        every_s:
+          description: The interval between two samples.
+          type: integer
+        samples:
+          description: The samples of the last 15 minutes, oldest first.
+          items:
+            $ref: '#/components/schemas/Sample'
+          type: array
+      type: object
+    NodeRef:
+      description: A member in `GET /cluster`. Values that only the node itself knows are `null` if it is down or idle.
+      properties:
+        address:
+          type:
+          - string
+          - 'null'
+        answers:
+          description: Whether the node responded to the status request.
+          type: boolean
+        connections:
+          type:
+          - integer
+          - 'null'
+        disk:
+          anyOf:
+          - $ref: '#/components/schemas/Disk'
+          - type: 'null'
+        drain:
+          anyOf:
+          - $ref: '#/components/schemas/DrainStage'
+          - type: 'null'
+        id:
+          type: integer
+        membership:
+          $ref: '#/components/schemas/Membership'
+          description: Absent in earlier releases.
+        memory:
+          anyOf:
+          - $ref: '#/components/schemas/Memory'
+          - type: 'null'
+        name:
+          type:
+          - string
+          - 'null'
+        ready:
+          type: boolean
+        reason:
+          description: Why the node is idle or not ready; otherwise empty.
+          type: string
+        replica:
+          description: The node's Raft ID. It initially equals the node ID, and changes when the disk is replaced.
+          type: string
+        revision:
+          description: The commit that the node was built from, which tells releases apart.
+          type: string
+        shards_led:
+          type: integer
+        shards_voted_in:
+          description: The number of shards in which the node is a voter, which shows the progress of a join. Absent in earlier releases.
+          type: integer
         state:
+          $ref: '#/components/schemas/NodeState'
+          description: '`idle` means that the node runs but does not participate in the cluster. Absent in earlier releases.'
+        uptime_s:
+          type:
+          - integer
+          - 'null'
+        version:
+          type:
+          - string
+          - 'null'
+      required:
+      - address
+      - answers
+      - connections
+      - disk
+      - drain
+      - id
+      - memory
+      - name
+      - ready
+      - reason
+      - shards_led
+      - uptime_s
+      - version
+      type: object
+    NodeState:
+      description: |-
+        The health of a member.
+        - `not_ready`: At least one readiness check fails.
+        - `idle`: The process runs, but does not participate in the cluster.
+        - `no_answer`: The node did not respond.
+      enum:
+      - ready
+      - not_ready
+      - idle
+      - no_answer
+      type: string
+    Nothing:
+      additionalProperties: false
+      description: 'An empty object: the body of a request that takes no arguments.'
+      type: object
+    Problem:
+      description: A problem document (RFC 9457).
+      properties:
+        code:
+          $ref: '#/components/schemas/ProblemCode'
+          description: The machine-readable cause.
+        critical:
+          description: True if the cluster needs `node` for a quorum.
+          type: boolean
+        detail:
+          description: A human-readable explanation of the problem.
           type: string
-          enum: [connected, stalled, disconnected, inactive]
-          description: The destination of a `stalled` sink responds with errors, and that of a `disconnected` one does not respond. An `inactive` sink is not running.
-        state_age_s:
-          type: integer
-          description: The time since it has started to work, or to fail.
+        failed:
+          description: The leadership transfers that failed.
+          items:
+            $ref: '#/components/schemas/FailedTransfer'
+          type: array
+        moved:
+          description: The leadership transfers that succeeded, if others failed.
+          items:
+            $ref: '#/components/schemas/Transfer'
+          type: array
         node:
-          type: [integer, 'null']
-          description: The node that runs it.
-        url:
-          type: string
-        backlog:
+          description: The node that is unreachable or needed for a quorum.
           type: integer
+        required_role:
+          $ref: '#/components/schemas/Role'
+          description: The role that the route requires, with status 403.
+        status:
+          type: integer
+        title:
+          description: The reason phrase of the status.
+          type: string
+        type:
+          description: 'Always `about:blank`: use `status` and `code` to tell problems apart.'
+          type: string
+      required:
+      - detail
+      - status
+      - title
+      - type
+      type: object
+    ProblemCode:
+      description: |-
+        The machine-readable cause of a problem.
+        - `idle`: The node does not participate in the cluster.
+        - `no_quorum`: The node is not in contact with a majority.
+        - `quorum_critical`: The cluster would lose its quorum without the node.
+        - `unknown_outcome`: The request timed out, but may still take effect.
+      enum:
+      - idle
+      - no_quorum
+      - quorum_critical
+      - unknown_outcome
+      type: string
+    Published:
+      description: The response to `POST /publish`.
+      properties:
+        matched:
+          description: Whether any subscription matched the topic.
+          type: boolean
+      required:
+      - matched
+      type: object
+    QueuePage:
+      description: One page of `GET /sessions/{id}/queue`.
+      properties:
+        next_cursor:
+          type: string
+        queue:
+          items:
+            $ref: '#/components/schemas/Delivery'
+          type: array
+        stored:
+          description: False if the session exists only in a node's memory and ends with its connection. Its messages are then not listed.
+          type: boolean
+      required:
+      - queue
+      - stored
+      type: object
+    QueuePurged:
+      description: The response to `DELETE /sessions/{id}/queue`.
+      properties:
+        purged:
+          description: The number of messages that were dropped.
+          type: integer
+      required:
+      - purged
+      type: object
+    QueuedMessage:
+      additionalProperties: false
+      description: A queued message of an imported session.
+      properties:
+        identifiers:
+          default: []
+          description: The identifiers of the subscriptions that matched.
+          items:
+            maximum: 4294967295
+            minimum: 0
+            type: integer
+          type: array
+        message:
+          $ref: '#/components/schemas/NewMessage'
+      required:
+      - message
+      type: object
+    QuorumCritical:
+      description: The response to `GET /nodes/{id}/quorum-critical` if the node may be stopped. Otherwise the response is a problem document with status 503.
+      properties:
+        critical:
+          const: false
+          type: boolean
+        node:
+          type: integer
+      required:
+      - critical
+      - node
+      type: object
+    Rate:
+      description: Messages and payload bytes per second, over the last 5 to 10 seconds.
+      properties:
+        bytes_per_min:
+          type: integer
+        bytes_per_s:
+          description: Payload bytes.
+          type: integer
+        messages_per_min:
+          description: The message rate at a finer resolution. Earlier releases omit them.
+          type: integer
+        messages_per_s:
+          description: Over the last 5 to 10 seconds, rounded up.
+          type: integer
+      required:
+      - bytes_per_min
+      - bytes_per_s
+      - messages_per_min
+      - messages_per_s
+      type: object
+    Readiness:
+      description: The response to `GET /readyz?verbose`, with status 200 or 503.
+      properties:
+        checks:
+          items:
+            $ref: '#/components/schemas/Check'
+          type: array
+        ready:
+          type: boolean
+      required:
+      - checks
+      - ready
+      type: object
+    Refusal:
+      description: The rejections of one client on one node that have the same action, reason and detail.
+      properties:
+        action:
+          $ref: '#/components/schemas/RefusedAction'
+        address:
+          description: The IP address.
+          type: string
+        at:
+          description: The time of the latest repetition.
+          type: string
+        client_id:
+          description: '`null` if the connection was rejected before its CONNECT was read.'
+          type:
+          - string
+          - 'null'
+        count:
+          type: integer
+        detail:
+          description: An explanation, which names the ACL rule or the ban if one has decided.
+          type: string
+        listener:
+          type: string
+        node:
+          type: integer
+        reason:
+          description: The label of the reason in the metrics.
+          type: string
+        topic:
+          description: A recent topic or filter.
+          type:
+          - string
+          - 'null'
+        user:
+          type:
+          - string
+          - 'null'
+      required:
+      - action
+      - address
+      - at
+      - client_id
+      - count
+      - detail
+      - listener
+      - node
+      - reason
+      - topic
+      - user
+      type: object
+    Refusals:
+      description: The response to `GET /refusals`, newest first.
+      properties:
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        refusals:
+          items:
+            $ref: '#/components/schemas/Refusal'
+          type: array
+      required:
+      - incomplete
+      - refusals
+      type: object
+    RefusedAction:
+      description: |-
+        What a client was not allowed to do.
+        - `packet`: A packet that is invalid or too large, which ends the connection.
+      enum:
+      - connect
+      - publish
+      - subscribe
+      - packet
+      type: string
+    Replica:
+      description: One node's replica of a shard.
+      properties:
+        applied_index:
+          type: integer
+        checked:
+          anyOf:
+          - $ref: '#/components/schemas/Comparison'
+          - type: 'null'
+          description: The last comparison with the other replicas; null if there has been none since the node started.
+        commit_index:
+          type: integer
+        first_log_index:
+          type: integer
+        lag_entries:
+          additionalProperties:
+            type: integer
+          description: The number of entries that each follower is behind. Empty unless the node is the leader.
+          type: object
+        node:
+          type: integer
+      required:
+      - applied_index
+      - checked
+      - commit_index
+      - first_log_index
+      - lag_entries
+      - node
+      type: object
+    ReplicaHash:
+      additionalProperties: true
+      description: The hash of a replica's tables at one log index.
+      properties:
+        hash:
+          description: '`null` while the node is reading its tables, or if it could not read them at `index`.'
+          type:
+          - string
+          - 'null'
+        index:
+          type: integer
+        is_final:
+          description: Whether the node has finished, with or without a hash.
+          type: boolean
+      required:
+      - hash
+      - index
+      - is_final
+      type: object
+    ReplicaStatus:
+      additionalProperties: true
+      description: A node's view of its replica of one shard.
+      properties:
+        applied_index:
+          type: integer
+        checked:
+          anyOf:
+          - anyOf:
+            - $ref: '#/components/schemas/ReplicaHash'
+            - type: 'null'
+          - type: 'null'
+          description: The last comparison; null if there has been none. Absent in earlier releases.
+        commit_index:
+          type: integer
+        first_log_index:
+          type: integer
+        lag_entries:
+          additionalProperties:
+            type: integer
+          description: The number of entries that each follower is behind. Empty unless the node is the leader.
+          type: object
+        leader:
+          type:
+          - integer
+          - 'null'
+        preferred_leader:
+          type:
+          - integer
+          - 'null'
+        shard:
+          type: integer
+        term:
+          type: integer
+        voters:
+          items:
+            type: integer
+          type: array
+      required:
+      - applied_index
+      - commit_index
+      - first_log_index
+      - lag_entries
+      - leader
+      - preferred_leader
+      - shard
+      - term
+      - voters
+      type: object
+    Retained:
+      description: A retained message without its payload and properties.
+      properties:
+        expires_in_s:
+          description: '`null` if the message does not expire.'
+          type:
+          - integer
+          - 'null'
+        payload_bytes:
+          type: integer
+        qos:
+          type: integer
+        shard:
+          type: integer
+        topic:
+          type: string
+        version:
+          description: Increases each time the topic's retained message is replaced.
+          type:
+          - integer
+          - 'null'
+      required:
+      - expires_in_s
+      - payload_bytes
+      - qos
+      - shard
+      - topic
+      - version
+      type: object
+    RetainedMessage:
+      description: The response to `GET /retained/{topic}`.
+      properties:
+        expires_in_s:
+          description: '`null` if the message does not expire.'
+          type:
+          - integer
+          - 'null'
+        payload:
+          description: Present if the payload is valid UTF-8. Otherwise `payload_base64` is present.
+          type: string
+        payload_base64:
+          description: Present if the payload is not valid UTF-8.
+          type: string
+        payload_bytes:
+          type: integer
+        properties:
+          $ref: '#/components/schemas/MessageProperties'
+          description: The MQTT 5.0 properties.
+        qos:
+          type: integer
+        shard:
+          type: integer
+        topic:
+          type: string
+        version:
+          description: Increases each time the topic's retained message is replaced.
+          type:
+          - integer
+          - 'null'
+      required:
+      - expires_in_s
+      - payload_bytes
+      - properties
+      - qos
+      - shard
+      - topic
+      - version
+      type: object
+    RetainedPage:
+      description: One page of `GET /retained`.
+      properties:
+        next_cursor:
+          description: Absent on the last page.
+          type: string
+        retained:
+          items:
+            $ref: '#/components/schemas/Retained'
+          type: array
+      required:
+      - retained
+      type: object
+    Role:
+      description: |-
+        The permissions of an admin token. Each role includes the roles listed before it.
+        - `viewer`: Has read-only access to the API.
+        - `operator`: May also disconnect clients, publish, drain nodes and transfer leadership.
+        - `admin`: May do everything, including reading the configuration and deleting sessions.
+      enum:
+      - viewer
+      - operator
+      - admin
+      type: string
+    Rule:
+      additionalProperties: false
+      description: An ACL rule, as in `[[acl]]`. It has either `allow` or `deny`.
+      properties:
+        allow:
+          description: 'The allowed actions: `publish`, `subscribe`. A rule has either `allow` or `deny`.'
+          items:
+            enum:
+            - publish
+            - subscribe
+            type: string
+          type: array
+        deny:
+          items:
+            enum:
+            - publish
+            - subscribe
+            type: string
+          type: array
+        topics:
+          description: Topic filters, which may contain `%u` and `%c`.
+          items:
+            type: string
+          minItems: 1
+          type: array
+        who:
+          description: '`all`, `anonymous`, `user:PATTERN`, `client:PATTERN` or `group:NAME`.'
+          type: string
+      required:
+      - topics
+      - who
+      type: object
+    Rules:
+      description: The response to `GET /rules`.
+      properties:
+        configured:
+          description: The rules in this node's configuration, which are evaluated first.
+          items:
+            $ref: '#/components/schemas/Rule'
+          type: array
+        denies_by_default:
+          description: Whether this node denies everything if there are no rules (`auth.acl_default`). Earlier releases omit it.
+          type: boolean
+        rules:
+          description: The rules stored in the cluster, in evaluation order.
+          items:
+            $ref: '#/components/schemas/Rule'
+          type: array
+        version:
+          description: The version of `rules`, for use in `NewRules`.
+          type: integer
+      required:
+      - configured
+      - rules
+      - version
+      type: object
+    RulesPreview:
+      description: 'The response to `POST /rules/preview`: the effect that the same request to `PUT /rules` would have on the current connections and persistent sessions.'
+      properties:
+        allows_everything:
+          description: Whether the change removes the last ACL rule of a node that then allows everything.
+          type: boolean
+        clients:
+          description: The number of clients examined, connected or offline.
+          type: integer
+        clients_disconnected:
+          description: The clients that are disconnected, because the topic of their will is denied.
+          type: integer
+        clients_restricted:
+          description: The clients that may publish or receive less than before.
+          type: integer
+        clients_widened:
+          description: The clients that may publish or receive more than before.
+          type: integer
+        examples:
+          description: The client IDs of up to 10 restricted clients.
+          items:
+            type: string
+          type: array
+        grace_s:
+          description: How long the `queued_messages` are kept for an undo (`auth.acl_grace`), in seconds.
+          type: integer
+        is_estimate:
+          description: Whether time ran out, a node did not respond, or an offline session belongs to a token or `auth.http` user.
+          type: boolean
+        queued_messages:
+          description: The queued and in-flight messages that may no longer be delivered.
+          type: integer
+        shared_subscriptions:
+          description: The shared subscriptions that are suspended.
+          type: integer
+        subscriptions:
+          description: The subscriptions that lose some or all of their topics, including shared ones.
+          type: integer
+        unreachable_nodes:
+          description: The nodes that did not respond. Their clients are judged by their stored sessions only.
+          items:
+            type: integer
+          type: array
+        warnings:
+          description: Topics of the rules that probably match less than intended, each with the fix.
+          items:
+            type: string
+          type: array
+      required:
+      - allows_everything
+      - clients
+      - clients_disconnected
+      - clients_restricted
+      - clients_widened
+      - examples
+      - grace_s
+      - is_estimate
+      - queued_messages
+      - shared_subscriptions
+      - subscriptions
+      - unreachable_nodes
+      type: object
+    RulesReplaced:
+      description: The response to `PUT /rules`.
+      properties:
+        rules:
+          description: The number of rules now stored.
+          type: integer
+        warnings:
+          description: Topics of the rules that probably match less than intended, each with the fix.
+          items:
+            type: string
+          type: array
+      required:
+      - rules
+      type: object
+    Sample:
+      additionalProperties: true
+      description: A node's open connections, and its message totals since it started.
+      properties:
+        connections:
+          type: integer
+        messages_dropped:
+          type: integer
+        messages_received:
+          type: integer
+        messages_sent:
+          type: integer
+      required:
+      - connections
+      - messages_dropped
+      - messages_received
+      - messages_sent
+      type: object
+    Session:
+      description: The replicated state of a persistent session.
+      properties:
+        awaiting_pubrel:
+          type: integer
+        expires_in_s:
+          description: '`null` if the client is connected or the session never expires.'
+          type:
+          - integer
+          - 'null'
+        expiry_interval_s:
+          description: '`null` if the session never expires.'
+          type:
+          - integer
+          - 'null'
+        in_flight:
+          type: integer
+        offline_s:
+          description: The time since the client disconnected; null if it is connected or its session never expires.
+          type:
+          - integer
+          - 'null'
+        queued:
+          type: integer
+        queued_bytes:
+          type: integer
+        subscriptions:
+          type: integer
+      required:
+      - awaiting_pubrel
+      - expires_in_s
+      - expiry_interval_s
+      - in_flight
+      - queued
+      - queued_bytes
+      - subscriptions
+      type: object
+    SessionDetails:
+      description: The response to `GET /sessions/{id}`.
+      properties:
+        client_id:
+          type: string
+        connected:
+          type: boolean
+        losses:
+          $ref: '#/components/schemas/Losses'
+          description: Earlier releases do not report losses.
+        node:
+          description: The node that holds the connection.
+          type:
+          - integer
+          - 'null'
+        shard:
+          type: integer
+        stored:
+          anyOf:
+          - $ref: '#/components/schemas/Session'
+          - type: 'null'
+          description: '`null` if the session ends with its connection.'
+        user:
+          description: The user that owns the session; null for a client without a username.
+          type:
+          - string
+          - 'null'
+      required:
+      - client_id
+      - connected
+      - node
+      - shard
+      - stored
+      - user
+      type: object
+    SessionEnded:
+      description: The response to `DELETE /sessions/{id}`.
+      properties:
+        ended:
+          type: boolean
+      required:
+      - ended
+      type: object
+    SessionImported:
+      description: The response to `PUT /sessions/{id}`.
+      properties:
+        created:
+          description: False if the client already had a session or a connection.
+          type: boolean
+      required:
+      - created
+      type: object
+    Severity:
+      description: The urgency of an alert.
+      enum:
+      - warning
+      - critical
+      type: string
+    Shard:
+      description: A shard with the replicas of all nodes that responded.
+      properties:
+        leader:
+          type:
+          - integer
+          - 'null'
+        preferred_leader:
+          type:
+          - integer
+          - 'null'
+        replicas:
+          items:
+            $ref: '#/components/schemas/Replica'
+          type: array
+        shard:
+          type: integer
+        term:
+          type: integer
+        voters:
+          items:
+            type: integer
+          type: array
+      required:
+      - leader
+      - preferred_leader
+      - replicas
+      - shard
+      - term
+      - voters
+      type: object
+    ShardRef:
+      description: A shard as seen by the node that served the request.
+      properties:
+        leader:
+          type:
+          - integer
+          - 'null'
+        preferred_leader:
+          type:
+          - integer
+          - 'null'
+        shard:
+          type: integer
+        term:
+          type: integer
+        voters:
+          items:
+            type: integer
+          type: array
+      required:
+      - leader
+      - preferred_leader
+      - shard
+      - term
+      - voters
+      type: object
+    Shards:
+      description: The response to `GET /shards`.
+      properties:
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        shards:
+          items:
+            $ref: '#/components/schemas/Shard'
+          type: array
+      required:
+      - incomplete
+      - shards
+      type: object
+    Sink:
+      additionalProperties: true
+      description: One sink, on one node or in the cluster. The counters start when the nodes do.
+      properties:
+        backlog:
           description: The messages in its queue.
+          type: integer
         backlog_bytes:
           type: integer
-        queue_percent:
-          type: integer
-          description: How much of its nearest limit the queue uses.
-        oldest_age_s:
-          type: [integer, 'null']
-        written:
-          type: integer
-          description: The messages that the destination has accepted since the nodes started.
-        rejected:
-          type: integer
-          description: Those that have gone to the rejects table or the dead-letter topic.
         dropped:
+          description: Messages that have expired or exceeded a limit, lost QoS 0 messages, dead letters without a subscriber, and rows that the database has lost.
           type: integer
-          description: Those that have expired or exceeded a limit, lost QoS 0 messages, dead letters without a subscriber, and rows that the database has lost.
-        last_error:
-          type: [string, 'null']
         failing_position:
-          type: [integer, 'null']
           description: The position of a message that has failed in a batch of its own, and may therefore be skipped.
+          type:
+          - integer
+          - 'null'
         is_rejecting:
-          type: boolean
           description: Whether the destination has rejected at least ten messages within five minutes.
-        lost_rows:
-          type: [object, 'null']
-          description: The rows that the database was last found to have lost, within the last hour.
-          properties:
-            first_position:
-              type: integer
-            last_position:
-              type: integer
-          required: [first_position, last_position]
-        is_removed:
           type: boolean
+        is_removed:
           description: Whether only its queue remains, because no responding node has the sink. Its `url` is then empty.
-      required: [name, state, state_age_s, node, url, backlog, backlog_bytes, queue_percent, oldest_age_s, written, rejected, dropped, last_error]
-    Alert:
-      type: object
-      properties:
+          type: boolean
+        last_error:
+          type:
+          - string
+          - 'null'
+        lost_rows:
+          anyOf:
+          - $ref: '#/components/schemas/LostRows'
+          - type: 'null'
+          description: The rows that the database was last found to have lost, within the last hour.
         name:
           type: string
-          enum:
-            - acknowledgements_stalled
-            - bridge_down
-            - certificate_expires
-            - crl_expires
-            - delivery_stalled
-            - disk_low
-            - follower_lags
-            - fsync_slow
-            - history_conflict
-            - job_failing
-            - link_broken
-            - link_slow
-            - member_stalled
-            - messages_lost
-            - node_down
-            - node_idle
-            - node_not_ready
-            - overload
-            - queue_large
-            - quorum_at_risk
-            - quorum_critical
-            - replicas_differ
-            - settings_differ
-            - shard_without_leader
-            - sink_backlog
-            - sink_down
-            - sink_lost_rows
-            - sink_rejecting
-            - sink_removed
-          description: |-
-            - `acknowledgements_stalled`: the node's readiness check `progress` fails.
-            - `certificate_expires`: a warning within 14 days of expiry, and critical within 2.
-            - `crl_expires`: a warning in the last quarter of a CRL's lifetime, at most 14 days ahead, and critical for the last seventh of that period.
-            - `delivery_stalled`: `detail` names a client that has a backlog but receives nothing, although its window is free or its input is paused.
-            - `history_conflict`: the node's data directory holds a different history.
-            - `messages_lost`: `detail` names the client.
-            - `node_idle`: the node does not participate in the cluster.
-            - `overload`: the node is low on memory or disk space.
-            - `replicas_differ`: the replicas of a shard hold different data.
-        severity:
-          type: string
-          enum: [warning, critical]
         node:
-          type: [integer, 'null']
+          description: The node that runs it.
+          type:
+          - integer
+          - 'null'
+        oldest_age_s:
+          description: The age of the oldest message in its queue.
+          type:
+          - integer
+          - 'null'
+        queue_percent:
+          description: How much of its nearest limit the queue uses.
+          type: integer
+        rejected:
+          description: Messages that have gone to the rejects table or the dead-letter topic.
+          type: integer
+        state:
+          $ref: '#/components/schemas/BridgeState'
+          description: The destination of a `stalled` sink responds with errors, and that of a `disconnected` one does not respond. An `inactive` sink is not running.
+        state_age_s:
+          description: The time since it has started to work, or to fail.
+          type: integer
+        url:
+          type: string
+        written:
+          description: The messages that the destination has accepted since the nodes started.
+          type: integer
+      required:
+      - backlog
+      - backlog_bytes
+      - dropped
+      - last_error
+      - name
+      - node
+      - oldest_age_s
+      - queue_percent
+      - rejected
+      - state
+      - state_age_s
+      - url
+      - written
+      type: object
+    Sinks:
+      description: Every sink.
+      properties:
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        sinks:
+          items:
+            $ref: '#/components/schemas/Sink'
+          type: array
+      required:
+      - incomplete
+      - sinks
+      type: object
+    Skipped:
+      description: The message that was removed from the queue of a sink.
+      properties:
+        is_dead_letter:
+          description: Whether a subscriber of the dead-letter topic has the message. Otherwise it was dropped.
+          type: boolean
+        position:
+          type: integer
+        topic:
+          type: string
+      required:
+      - is_dead_letter
+      - position
+      - topic
+      type: object
+    StepKind:
+      description: |-
+        The event that a `TraceStep` records.
+        - `received`: The broker received the message from its publisher.
+        - `acknowledged`: The broker acknowledged the message to its publisher.
+        - `taken`: The subscriber acknowledged the message.
+      enum:
+      - refused
+      - stored
+      - sent
+      - dropped
+      - received
+      - acknowledged
+      - taken
+      type: string
+    Subscription:
+      description: A subscription and its options.
+      properties:
+        client_id:
+          type: string
+        filter:
+          type: string
+        identifier:
+          type:
+          - integer
+          - 'null'
+        no_local:
+          type: boolean
+        qos:
+          type: integer
+        retain_as_published:
+          type: boolean
+        retain_handling:
+          type: integer
+        stored:
+          description: False if the subscription ends with its connection.
+          type: boolean
+      required:
+      - client_id
+      - filter
+      - identifier
+      - no_local
+      - qos
+      - retain_as_published
+      - retain_handling
+      - stored
+      type: object
+    SubscriptionPage:
+      description: One page of subscriptions, ordered by client ID and filter.
+      properties:
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        next_cursor:
+          description: Absent on the last page.
+          type: string
+        subscriptions:
+          items:
+            $ref: '#/components/schemas/Subscription'
+          type: array
+      required:
+      - incomplete
+      - subscriptions
+      type: object
+    TlsReloaded:
+      description: The response to `POST /tls/reload`.
+      properties:
+        changed:
+          description: Listeners that have a new certificate.
+          items:
+            type: string
+          type: array
+        unchanged:
+          description: Listeners whose files have not changed.
+          items:
+            type: string
+          type: array
+      required:
+      - changed
+      - unchanged
+      type: object
+    Top:
+      description: The response to `GET /top`. Each list starts with its largest entry.
+      properties:
+        consumers:
+          items:
+            $ref: '#/components/schemas/Consumer'
+          type: array
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        publishers:
+          items:
+            $ref: '#/components/schemas/ClientRate'
+          type: array
+        receivers:
+          items:
+            $ref: '#/components/schemas/ClientRate'
+          type: array
+        topics:
+          description: Estimated from a sample of the published messages.
+          items:
+            $ref: '#/components/schemas/TopicRate'
+          type: array
+      required:
+      - consumers
+      - incomplete
+      - publishers
+      - receivers
+      - topics
+      type: object
+    TopicBranch:
+      description: A topic and all topics below it.
+      properties:
+        has_children:
+          type: boolean
+        rate:
+          $ref: '#/components/schemas/Rate'
+        retained:
+          description: The retained messages on this topic and below it.
+          type: integer
+        topic:
+          type: string
+      required:
+      - has_children
+      - rate
+      - retained
+      - topic
+      type: object
+    TopicPage:
+      description: 'One page of `GET /topics`: the next level below a topic, in name order.'
+      properties:
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        is_exact:
+          description: False if there were too many retained messages to count in time.
+          type: boolean
+        next_cursor:
+          type: string
+        topics:
+          items:
+            $ref: '#/components/schemas/TopicBranch'
+          type: array
+      required:
+      - incomplete
+      - is_exact
+      - topics
+      type: object
+    TopicRate:
+      description: The messages that clients publish on one topic.
+      properties:
+        rate:
+          $ref: '#/components/schemas/Rate'
+        topic:
+          type: string
+      required:
+      - rate
+      - topic
+      type: object
+    Trace:
+      description: The response to `GET /trace/{id}`.
+      properties:
+        client:
+          type:
+          - string
+          - 'null'
+        id:
+          type: string
+        incomplete:
+          description: The nodes that did not respond. Data that only they hold is missing.
+          items:
+            type: integer
+          type: array
+        steps:
+          description: The steps recorded by all nodes, ordered by timestamp.
+          items:
+            $ref: '#/components/schemas/TraceStep'
+          type: array
+        topic:
+          type:
+          - string
+          - 'null'
+        until:
+          format: date-time
+          type: string
+      required:
+      - id
+      - incomplete
+      - steps
+      - until
+      type: object
+    TraceStarted:
+      description: The response to `POST /trace`.
+      properties:
+        id:
+          type: string
+        until:
+          format: date-time
+          type: string
+      required:
+      - id
+      - until
+      type: object
+    TraceStep:
+      description: One step in the path of a message.
+      properties:
+        at:
+          description: The time of the step, with milliseconds.
+          format: date-time
+          type: string
+        at_us:
+          description: The timestamp in microseconds since the Unix epoch.
+          type: integer
+        client_id:
+          type: string
         detail:
           type: string
-      required: [name, severity, node, detail]
-    Role:
-      type: string
-      enum: [viewer, operator, admin]
-    Transfer:
+        message:
+          description: Identifies the message across steps and nodes, if it is known.
+          type:
+          - string
+          - 'null'
+        node:
+          type: integer
+        packet_id:
+          type:
+          - integer
+          - 'null'
+        step:
+          $ref: '#/components/schemas/StepKind'
+          description: '`acknowledged` means that the broker acknowledged the message to its publisher, and `taken` that the subscriber acknowledged it.'
+        topic:
+          type: string
+      required:
+      - at
+      - at_us
+      - client_id
+      - detail
+      - node
+      - step
+      - topic
       type: object
+    TraceStopped:
+      description: The response to `DELETE /trace/{id}`.
+      properties:
+        stopped:
+          description: The ID of the trace.
+          type: string
+      required:
+      - stopped
+      type: object
+    Transfer:
+      description: A leadership transfer that succeeded.
       properties:
         shard:
           type: integer
         to:
           type: integer
-      required: [shard, to]
-    Memory:
+      required:
+      - shard
+      - to
       type: object
+    TransferRequest:
+      additionalProperties: false
+      description: The body of `POST /cluster/leaders/transfer`.
       properties:
-        used_bytes:
-          type: [integer, 'null']
-          description: The resident set size of the process.
-        available_bytes:
-          type: [integer, 'null']
-          description: The memory of the machine, or the cgroup limit if that is lower.
-      required: [used_bytes, available_bytes]
-    Disk:
+        shard:
+          description: The shard to transfer; the default is all shards.
+          maximum: 65535
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        to:
+          description: The ID of the new leader.
+          maximum: 65535
+          minimum: 0
+          type: integer
+      required:
+      - to
       type: object
-      description: The file system that holds the data directory.
+    Transfers:
+      description: The response to a transfer or balance request in which every transfer succeeded.
       properties:
-        free_bytes:
-          type: integer
-        total_bytes:
-          type: integer
-        limit_bytes:
-          type: integer
-          description: The value of `storage.min_free_disk`, if the node reports it.
-      required: [free_bytes, total_bytes]
-    DrainStage:
-      type: string
-      enum: [serving, announced, closed, leaving, drained]
-      description: |-
-        - `serving`: no drain is in progress.
-        - `announced`: the node reports that it is not ready, but still accepts connections.
-        - `closed`: it no longer accepts connections.
-        - `leaving`: it is disconnecting its clients.
-    SubscriptionPage:
-      type: object
-      properties:
-        subscriptions:
-          type: array
+        moved:
           items:
-            $ref: '#/components/schemas/Subscription'
-        incomplete:
-          $ref: '#/components/schemas/Incomplete'
+            $ref: '#/components/schemas/Transfer'
+          type: array
+      required:
+      - moved
+      type: object
+    UpgradeStatus:
+      description: The response to `POST /cluster/upgrade/finalize`. `GET /cluster` has the same fields.
+      properties:
+        cluster_id:
+          type:
+          - string
+          - 'null'
+        version:
+          $ref: '#/components/schemas/ClusterVersion'
+      required:
+      - cluster_id
+      - version
+      type: object
+    User:
+      description: A user, without the password hash.
+      properties:
+        groups:
+          items:
+            type: string
+          type: array
+        name:
+          type: string
+      required:
+      - groups
+      - name
+      type: object
+    UserChange:
+      additionalProperties: false
+      description: The body of `PUT /users/{name}`. Omitted fields are left unchanged.
+      properties:
+        generate:
+          description: Replace the password with a generated secret, and return it in the response.
+          type: boolean
+        groups:
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+        hash:
+          description: A password hash in the format of the password file.
+          type:
+          - string
+          - 'null'
+        password:
+          minLength: 1
+          type:
+          - string
+          - 'null'
+      type: object
+    UserChanged:
+      description: The response to `PUT /users/{name}`.
+      properties:
+        name:
+          type: string
+        secret:
+          description: The generated secret. It cannot be retrieved later.
+          type: string
+        warnings:
+          description: The limits of the change. Earlier releases omit them.
+          items:
+            $ref: '#/components/schemas/UserWarning'
+          type: array
+      required:
+      - name
+      type: object
+    UserPage:
+      description: One page of `GET /users`.
+      properties:
         next_cursor:
           type: string
-          description: Absent on the last page.
-      required: [subscriptions, incomplete]
-    Event:
+        users:
+          items:
+            $ref: '#/components/schemas/User'
+          type: array
+      required:
+      - users
       type: object
-      description: The `data` line of an event. The title of each alternative is the name in the `event` line.
+    UserRemoved:
+      description: The response to `DELETE /users/{name}`.
       properties:
-        at:
+        removed:
+          description: The name of the user.
           type: string
-          format: date-time
-          description: Absent in `missed`.
-      anyOf:
-        - title: leader_changed
+        warnings:
+          description: The ways in which the user can still log in. Earlier releases omit them.
+          items:
+            $ref: '#/components/schemas/UserWarning'
+          type: array
+      required:
+      - removed
+      type: object
+    UserWarning:
+      description: A reason why a change to a user has less effect than the caller may expect.
+      properties:
+        message:
+          description: A human-readable explanation, with the fix. It does not list the nodes.
+          type: string
+        nodes:
+          description: The nodes that it applies to.
+          items:
+            type: integer
+          type: array
+        source:
+          description: The config key that offers another way to log in, or `unknown` if the nodes did not respond. The keys are `auth.password_file`, `auth.scram_file`, `auth.http`, `auth.jwt`, `auth.anonymous` and `listener.identity_from`.
+          type: string
+      required:
+      - message
+      - nodes
+      - source
+      type: object
+    UsersAdded:
+      description: The response to `POST /users`.
+      properties:
+        added:
+          type: integer
+        secrets:
+          additionalProperties:
+            type: string
+          description: The generated secrets by username. They cannot be retrieved later; if the response is lost, repeat the request with `replace`.
           type: object
-          properties:
-            shard:
-              type: integer
-            leader:
-              type: [integer, 'null']
-            term:
-              type: integer
-          required: [shard, leader, term]
-        - title: node_up
-          type: object
-          properties:
-            node:
-              type: integer
-            life:
-              type: integer
-              description: The node's incarnation.
-          required: [node, life]
-        - title: node_down
-          type: object
-          properties:
-            node:
-              type: integer
-          required: [node]
-        - title: quorum_changed
-          type: object
-          properties:
-            has_quorum:
-              type: boolean
-          required: [has_quorum]
-        - title: drain_changed
-          type: object
-          properties:
-            stage:
-              $ref: '#/components/schemas/DrainStage'
-          required: [stage]
-        - title: check_changed
-          type: object
-          properties:
-            check:
-              type: string
-            ok:
-              type: boolean
-            reason:
-              type: string
-          required: [check, ok, reason]
-        - title: client_taken_over
-          type: object
-          properties:
-            client_id:
-              type: string
-            node:
-              type: integer
-          required: [client_id, node]
-        - title: client_kicked
-          type: object
-          properties:
-            client_id:
-              type: string
-            node:
-              type: integer
-          required: [client_id, node]
-        - title: missed
-          type: object
-          properties:
-            events:
-              type: integer
-              description: The number of events that the subscriber missed because it was too slow.
-          required: [events]
+        warnings:
+          description: The limits of the change. Earlier releases omit them.
+          items:
+            $ref: '#/components/schemas/UserWarning'
+          type: array
+      required:
+      - added
+      type: object

@@ -13,8 +13,8 @@
 //! that did not respond. `next_cursor` is absent on the last page. Every error is a
 //! [`problem::ProblemDetails`]. `/livez`, `/startupz`, `/readyz` and `/metrics` return plain text.
 //!
-//! `docs/api/openapi.yaml` describes the same types. `api/tests/openapi.rs` compares the two, and
-//! needs an entry for each new operation.
+//! The schemas in `docs/api/openapi.yaml` are generated from these types, so their doc comments are
+//! published. `api/tests/openapi.rs` needs an entry for each new operation.
 //!
 //! | Route | Request | Response |
 //! |---|---|---|
@@ -114,8 +114,9 @@ use serde::{Deserialize, Serialize};
 /// Fields that this release does not know, kept so that they can be passed on unchanged.
 pub(crate) type UnknownFields = serde_json::Map<String, serde_json::Value>;
 
-/// The body of a request that takes no arguments: `{}`.
+/// An empty object: the body of a request that takes no arguments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "Nothing"))]
 pub(crate) struct Empty {}

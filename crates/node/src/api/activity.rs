@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Rate {
-    /// Rounded up.
+    /// Over the last 5 to 10 seconds, rounded up.
     pub(crate) messages_per_s: u64,
+    /// Payload bytes.
     pub(crate) bytes_per_s: u64,
-    /// Rates per minute have a finer resolution. Earlier releases omit them.
+    /// The message rate at a finer resolution. Earlier releases omit them.
     #[serde(default)]
     messages_per_min: u64,
     #[serde(default)]
@@ -62,6 +63,7 @@ pub(crate) struct Top {
     /// Estimated from a sample of the published messages.
     pub(crate) topics: Vec<TopicRate>,
     pub(crate) consumers: Vec<Consumer>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -90,7 +92,7 @@ pub(crate) struct TopicRate {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Consumer {
     pub(crate) client_id: String,
-    /// `None` if it is offline.
+    /// Null if the client is offline.
     pub(crate) node: Option<u16>,
     pub(crate) is_persistent: bool,
     pub(crate) queued: u64,
@@ -105,6 +107,7 @@ pub(crate) struct Consumer {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Refusals {
     pub(crate) refusals: Vec<Refusal>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -113,7 +116,7 @@ pub(crate) struct Refusals {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Refusal {
-    /// The time of the latest one.
+    /// The time of the latest repetition.
     pub(crate) at: String,
     pub(crate) node: u16,
     pub(crate) action: RefusedAction,
@@ -166,6 +169,7 @@ pub(crate) struct TopicPage {
     pub(crate) topics: Vec<TopicBranch>,
     /// False if there were too many retained messages to count in time.
     pub(crate) is_exact: bool,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -178,6 +182,7 @@ pub(crate) struct TopicPage {
 pub(crate) struct TopicBranch {
     pub(crate) topic: String,
     pub(crate) has_children: bool,
+    /// The retained messages on this topic and below it.
     pub(crate) retained: u64,
     pub(crate) rate: Rate,
 }

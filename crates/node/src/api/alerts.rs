@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Alerts {
     pub(crate) alerts: Vec<Alert>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -30,27 +31,38 @@ pub(crate) struct Alert {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AlertName {
+    /// The node's readiness check `progress` fails.
     AcknowledgementsStalled,
     BridgeDown,
+    /// A warning within 14 days of expiry, and critical within 2.
     CertificateExpires,
+    /// A warning in the last quarter of a CRL's lifetime, at most 14 days ahead, and critical for
+    /// the last seventh of that period.
     CrlExpires,
+    /// `detail` names a client that has a backlog but receives nothing, although its window is free
+    /// or its input is paused.
     DeliveryStalled,
     DiskLow,
     FollowerLags,
     FsyncSlow,
+    /// The node's data directory holds a different history.
     HistoryConflict,
     JobFailing,
     LinkBroken,
     LinkSlow,
     MemberStalled,
+    /// `detail` names the client.
     MessagesLost,
     NodeDown,
+    /// The node does not participate in the cluster.
     NodeIdle,
     NodeNotReady,
+    /// The node is low on memory or disk space.
     Overload,
     QueueLarge,
     QuorumAtRisk,
     QuorumCritical,
+    /// The replicas of a shard hold different data.
     ReplicasDiffer,
     SettingsDiffer,
     ShardWithoutLeader,

@@ -18,7 +18,7 @@ pub(crate) struct Ban {
     /// `client:ID`, `user:NAME` or `net:NETWORK`.
     pub(crate) target: String,
     pub(crate) reason: String,
-    /// The name of the token that set it.
+    /// The name of the token that set the ban.
     pub(crate) by: String,
     pub(crate) created: String,
     /// `None` if it is permanent.
@@ -33,10 +33,18 @@ pub(crate) struct Ban {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewBan {
+    /// `client:ID`, `user:NAME` or `net:NETWORK`.
+    #[cfg_attr(
+        test,
+        schemars(regex(pattern = "^((client|user):.+|net:[0-9A-Fa-f:./]+)$"))
+    )]
     pub(crate) target: String,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = 256)))]
     pub(crate) reason: Option<String>,
+    /// Without it, the ban is permanent.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) for_s: Option<u32>,
 }
 

@@ -11,6 +11,7 @@ use super::UnknownFields;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Bridges {
     pub(crate) bridges: Vec<Bridge>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -22,6 +23,7 @@ pub(crate) struct Bridge {
     pub(crate) name: String,
     /// `in` or `out`.
     pub(crate) direction: String,
+    /// A `stalled` bridge gets no response on an open connection. An `inactive` one is not running.
     pub(crate) state: BridgeState,
     /// The time since the state changed.
     pub(crate) state_age_s: u64,

@@ -9,8 +9,10 @@ use super::sessions::Session;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ClientPage {
     pub(crate) clients: Vec<Client>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
+    /// Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,
 }
@@ -20,7 +22,7 @@ pub(crate) struct ClientPage {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Client {
     pub(crate) client_id: String,
-    /// The user that owns the session.
+    /// The user that owns the session; null for a client without a username.
     pub(crate) user: Option<String>,
     pub(crate) connected: bool,
     /// The node that holds the connection.
@@ -38,12 +40,14 @@ pub(crate) struct Client {
 /// The response to `GET /clients/{id}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "ClientAlone"))]
 pub(crate) struct ClientDetails {
     #[serde(flatten)]
     pub(crate) client: Client,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
-    /// The most recent disconnection, if any node still has a record of it.
+    /// The most recent disconnection; null if no node has a record of it.
     pub(crate) last_end: Option<Disconnection>,
 }
 
@@ -74,16 +78,18 @@ pub(crate) struct Disconnection {
     pub(crate) reason: String,
 }
 
-/// Messages of one client that were dropped or refused.
+/// The lost messages of a client, as counted by the responding nodes since they started. Absent in
+/// earlier releases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Losses {
     /// Messages to the client that were dropped.
     pub(crate) dropped: u64,
-    /// Messages from the client that were refused.
+    /// Messages from the client that were rejected.
     pub(crate) refused: u64,
-    /// The `reason` label of the corresponding metric.
+    /// The `reason` label of `holdfast_messages_dropped_total`.
     pub(crate) last_reason: Option<String>,
+    /// Truncated to 128 characters.
     pub(crate) last_topic: Option<String>,
     pub(crate) last_at: Option<String>,
 }

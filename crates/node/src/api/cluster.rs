@@ -13,10 +13,13 @@ use super::shards::ShardSummary;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Cluster {
     pub(crate) name: String,
-    /// `None` until the upgrade to a release with cluster IDs is finalized.
+    /// A random ID that changes after a restore or recovery. Null until the data of a release
+    /// without cluster IDs is migrated.
     pub(crate) cluster_id: Option<String>,
+    /// Peers whose data directory holds a different history than that of the responding node.
     #[serde(default)]
     pub(crate) history_conflicts: Vec<HistoryConflict>,
+    /// Directions in which one running member cannot reach another.
     #[serde(default)]
     pub(crate) broken_links: Vec<BrokenLink>,
     /// The node that served the request.
@@ -32,6 +35,7 @@ pub(crate) struct Cluster {
     /// Conditions under which a ready cluster may not survive a failure or a restart.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) risks: Vec<String>,
+    /// Settings that should be the same on all nodes, and are not.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) differing_settings: Vec<DifferingSetting>,
     pub(crate) nodes: Vec<NodeSummary>,
@@ -49,6 +53,7 @@ pub(crate) struct Cluster {
     /// The number of retained messages under `$SYS`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retained_system_messages: Option<u64>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -57,6 +62,7 @@ pub(crate) struct Cluster {
 /// idle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "NodeRef"))]
 pub(crate) struct NodeSummary {
     pub(crate) id: u16,
     pub(crate) name: Option<String>,
@@ -64,20 +70,22 @@ pub(crate) struct NodeSummary {
     /// Whether the node responded to the status request.
     pub(crate) answers: bool,
     pub(crate) ready: bool,
-    /// Earlier releases report only `answers` and `ready`.
+    /// `idle` means that the node runs but does not participate in the cluster. Absent in earlier
+    /// releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) state: Option<NodeState>,
     /// Why the node is idle or not ready; otherwise empty.
     #[serde(default)]
     pub(crate) reason: String,
     pub(crate) drain: Option<DrainStage>,
-    /// Absent in releases without membership changes.
+    /// Absent in earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) membership: Option<Membership>,
-    /// The number of shards in which the node is a voter.
+    /// The number of shards in which the node is a voter, which shows the progress of a join.
+    /// Absent in earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shards_voted_in: Option<usize>,
-    /// The node's Raft ID, which changes when its disk is replaced.
+    /// The node's Raft ID. It initially equals the node ID, and changes when the disk is replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replica: Option<String>,
     pub(crate) version: Option<String>,
@@ -154,7 +162,7 @@ impl fmt::Display for Membership {
 pub(crate) struct HistoryConflict {
     pub(crate) node: u16,
     pub(crate) cluster_id: Option<String>,
-    /// The ID, age and size of both histories, in human-readable form.
+    /// A human-readable description of both histories: their ID, age and size.
     pub(crate) detail: String,
 }
 
@@ -193,6 +201,8 @@ pub(crate) struct BrokenLink {
 pub(crate) struct MemberEvent {
     pub(crate) at: String,
     pub(crate) node: u16,
+    /// `began_again` means that the node started with a new log, after a disk replacement, recovery
+    /// or restore.
     pub(crate) event: MemberEventKind,
 }
 
@@ -220,12 +230,14 @@ impl fmt::Display for MemberEventKind {
     }
 }
 
-/// The cluster version, which determines the log format and the available features.
+/// The cluster version, which determines the log format and the available features. After it is
+/// raised, nodes cannot be rolled back to an earlier release.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct ClusterVersion {
     pub(crate) active: u32,
-    /// The version that finalizing would activate; `None` if `active` is the newest.
+    /// The version that becomes active after all members have supported it for
+    /// `cluster.upgrade_grace`; null if `active` is the newest.
     pub(crate) next: Option<u32>,
     /// The members that are not known to support `next`.
     pub(crate) waits_for: Vec<u16>,
@@ -236,7 +248,7 @@ pub(crate) struct ClusterVersion {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FinalizeRequest {
-    /// Finalize even if members are down.
+    /// Finalize even if members are down. They must be upgraded before they can rejoin.
     #[serde(default)]
     pub(crate) force: bool,
 }
@@ -255,6 +267,7 @@ pub(crate) struct UpgradeStatus {
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewMembers {
     /// Entries of the form `ID@HOST:PORT`, as in `cluster.peers`.
+    #[cfg_attr(test, schemars(length(min = 1)))]
     pub(crate) members: Vec<String>,
 }
 

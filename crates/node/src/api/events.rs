@@ -21,48 +21,47 @@ pub(crate) const REVOKED_LINE: &str = ": token revoked";
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub(crate) enum Event {
+    #[cfg_attr(test, schemars(title = "leader_changed"))]
     LeaderChanged {
         shard: u16,
         leader: Option<u16>,
         term: u64,
     },
-    /// A node is up; `life` is its incarnation.
+    #[cfg_attr(test, schemars(title = "node_up"))]
     NodeUp {
         node: u16,
+        /// The node's incarnation.
         life: u64,
     },
-    NodeDown {
-        node: u16,
-    },
-    QuorumChanged {
-        has_quorum: bool,
-    },
-    DrainChanged {
-        stage: DrainStage,
-    },
+    #[cfg_attr(test, schemars(title = "node_down"))]
+    NodeDown { node: u16 },
+    #[cfg_attr(test, schemars(title = "quorum_changed"))]
+    QuorumChanged { has_quorum: bool },
+    #[cfg_attr(test, schemars(title = "drain_changed"))]
+    DrainChanged { stage: DrainStage },
+    #[cfg_attr(test, schemars(title = "check_changed"))]
     CheckChanged {
         check: String,
         ok: bool,
         reason: String,
     },
-    ClientTakenOver {
-        client_id: String,
-        node: u16,
-    },
-    ClientKicked {
-        client_id: String,
-        node: u16,
-    },
-    /// The subscriber was too slow and missed this number of events. It has no timestamp.
+    #[cfg_attr(test, schemars(title = "client_taken_over"))]
+    ClientTakenOver { client_id: String, node: u16 },
+    #[cfg_attr(test, schemars(title = "client_kicked"))]
+    ClientKicked { client_id: String, node: u16 },
+    #[cfg_attr(test, schemars(title = "missed"))]
     Missed {
+        /// The number of events that the subscriber missed because it was too slow.
         events: u64,
     },
 }
 
-/// The content of the `data` line.
+/// The `data` line of an event. The title of each alternative is the name in the `event` line.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "Event"))]
 pub(super) struct Stamped<'a> {
+    /// Absent in `missed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<String>,
     #[serde(flatten)]

@@ -11,6 +11,7 @@ use super::UnknownFields;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct GroupPage {
     pub(crate) groups: Vec<Group>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -23,19 +24,19 @@ pub(crate) struct GroupPage {
 pub(crate) struct Group {
     /// The whole filter, `$share/NAME/FILTER`.
     pub(crate) filter: String,
-    /// The limits of its queue; `None` unless it is declared.
+    /// The limits of the group's queue. Null unless it is declared.
     pub(crate) declared: Option<GroupLimits>,
     /// The messages that no member has acknowledged.
     pub(crate) messages: u64,
-    /// The age of the oldest stored one, at most the uptime of the responding node.
+    /// The age of the oldest stored message, at most the uptime of the responding node.
     pub(crate) oldest_age_s: Option<u64>,
-    /// Up to 100 members: stalled ones first, then those with the most messages.
+    /// Up to 100 members. Stalled ones come first, then those with the most messages.
     pub(crate) members: Vec<GroupMember>,
     pub(crate) members_connected: u64,
-    /// Where jobs go that no member takes.
+    /// The topic for messages that no member takes. Absent unless the group is declared with one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letter_topic: Option<String>,
-    /// The failed deliveries after which a job goes there.
+    /// The failed deliveries after which a message goes to `dead_letter_topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) max_deliveries: Option<u32>,
 }
@@ -95,16 +96,26 @@ impl fmt::Display for MemberState {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewGroup {
+    /// A shared subscription, with its `$share/` prefix.
+    #[cfg_attr(
+        test,
+        schemars(regex(pattern = "^\\$share/[a-z]{1,8}/[a-z]{1,8}(/#)?$"))
+    )]
     pub(crate) filter: String,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) max_messages: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1, max = 9_007_199_254_740_991_u64)))]
     pub(crate) max_bytes: Option<u64>,
-    /// Where jobs go that no member takes.
+    /// The topic for messages that keep failing, or that no member may receive. The group's filter
+    /// must not match it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(regex(pattern = "^dead-[a-z]{1,8}$")))]
     pub(crate) dead_letter_topic: Option<String>,
-    /// The failed deliveries after which a job goes there.
+    /// The failed deliveries after which a message goes to `dead_letter_topic`; 20 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) max_deliveries: Option<u32>,
 }
 

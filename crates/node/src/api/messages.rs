@@ -9,11 +9,14 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewMessage {
+    #[cfg_attr(test, schemars(length(min = 1), regex(pattern = "^[a-zA-Z0-9/_ -]+$")))]
     pub(crate) topic: String,
     /// The payload as text; mutually exclusive with `payload_base64`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payload: Option<String>,
+    /// The payload in Base64; mutually exclusive with `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(regex(pattern = "^([A-Za-z0-9+/]{4})*$")))]
     pub(crate) payload_base64: Option<String>,
     #[serde(default)]
     pub(crate) qos: u8,
@@ -22,6 +25,7 @@ pub(crate) struct NewMessage {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) message_expiry_interval_s: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(regex(pattern = "^[a-z/]*$")))]
     pub(crate) content_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) response_topic: Option<String>,
@@ -47,6 +51,7 @@ pub(crate) struct Published {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct RetainedPage {
     pub(crate) retained: Vec<Retained>,
+    /// Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,
 }
@@ -71,12 +76,13 @@ pub(crate) struct Retained {
 pub(crate) struct RetainedMessage {
     #[serde(flatten)]
     pub(crate) summary: Retained,
-    /// Present if the payload is valid UTF-8.
+    /// Present if the payload is valid UTF-8. Otherwise `payload_base64` is present.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payload: Option<String>,
     /// Present if the payload is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payload_base64: Option<String>,
+    /// The MQTT 5.0 properties.
     pub(crate) properties: MessageProperties,
 }
 
@@ -114,9 +120,9 @@ impl From<&codec::MessageProperties> for MessageProperties {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Cleared {
     pub(crate) cleared: usize,
-    /// Whether the request reached its limit and must be repeated.
+    /// Whether more messages match. If so, repeat the request.
     pub(crate) more: bool,
-    /// Where the next request continues. Earlier releases omit it.
+    /// Pass it as `cursor` to continue. Earlier releases omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,
 }

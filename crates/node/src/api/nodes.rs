@@ -42,14 +42,15 @@ pub(crate) struct Node {
     pub(crate) packets_sent: u64,
     pub(crate) bytes_received: u64,
     pub(crate) bytes_sent: u64,
-    /// Earlier releases do not report this counter.
+    /// Absent in earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) messages_received: Option<u64>,
-    /// Earlier releases do not report this counter.
+    /// Absent in earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) messages_sent: Option<u64>,
     pub(crate) messages_dropped: u64,
-    /// The clients with the most recent losses, worst first. Absent in earlier releases.
+    /// The clients that lost the most messages, among those with a loss in the last five minutes.
+    /// Absent in earlier releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) losses: Option<Vec<ClientLosses>>,
     pub(crate) memory: Memory,
@@ -65,11 +66,12 @@ pub(crate) struct Node {
     /// The shortest recent fsync; present only while the disk is slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slow_fsync_ms: Option<u64>,
-    /// The node's members of shared subscriptions that have a clean session or are stalled.
+    /// Up to 1,000 of the node's members of shared subscriptions that have a clean session or are
+    /// stalled, and fewer if their names are long.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) group_members: Vec<super::groups::GroupMember>,
-    /// Some of the node's clients that have a backlog but receive nothing, although their window is free or
-    /// their input is paused.
+    /// Up to ten of the node's clients that have a backlog but have received nothing for 10 s,
+    /// although their window is free or their input is paused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) stalled_subscribers: Vec<String>,
     /// The bridges in the node's configuration. Absent in earlier releases.
@@ -148,8 +150,7 @@ pub(crate) struct ReplicaStatus {
     pub(crate) first_log_index: u64,
     /// The number of entries that each follower is behind. Empty unless the node is the leader.
     pub(crate) lag_entries: BTreeMap<u16, u64>,
-    /// The last comparison: `null` if there has been none, and absent in releases that cannot
-    /// compare replicas.
+    /// The last comparison; null if there has been none. Absent in earlier releases.
     #[serde(
         default,
         deserialize_with = "present",
@@ -221,11 +222,12 @@ pub(crate) struct Disk {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Certificate {
+    /// The name of the listener, or `cluster` for the cluster port.
     pub(crate) listener: String,
     pub(crate) not_after: String,
-    /// Negative once the certificate has expired.
+    /// Negative if the certificate has expired.
     pub(crate) expires_in_s: i64,
-    /// Absent if the listener has no CRL, and in earlier releases.
+    /// The CRLs for client certificates. Absent if the listener has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) crls: Option<Vec<Crl>>,
     #[serde(flatten)]
@@ -238,7 +240,7 @@ pub(crate) struct Certificate {
 pub(crate) struct Crl {
     pub(crate) issuer: String,
     pub(crate) next_update: String,
-    /// Zero or negative once the CRL has expired.
+    /// Zero or negative if the CRL has expired.
     pub(crate) expires_in_s: i64,
     /// The length of the whole validity period.
     pub(crate) lifetime_s: i64,
@@ -287,10 +289,10 @@ pub(crate) struct QuorumCritical {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DrainRequest {
-    /// The time limit for the drain; the default is `shutdown.drain_timeout`.
+    /// The time that clients have to disconnect. The default is `shutdown.drain_timeout`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) timeout_s: Option<u32>,
-    /// Drain the node even if the cluster needs it for a quorum.
+    /// Drain the node even if a shard needs it for a majority.
     #[serde(default)]
     pub(crate) force: bool,
 }

@@ -5,11 +5,13 @@ use serde::{Deserialize, Serialize};
 use super::shards::{FailedTransfer, Transfer};
 use super::users::Role;
 
-/// A problem document with Holdfast's extension members. Every field has a default, because an
-/// error may also come from a proxy; the HTTP status decides success.
+// Every field has a default, because an error may also come from a proxy; the HTTP status decides
+// success.
+/// A problem document (RFC 9457).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(test, schemars(rename = "Problem"))]
 pub(crate) struct ProblemDetails {
     /// Always `about:blank`: use `status` and `code` to tell problems apart.
     #[serde(rename = "type")]
@@ -19,6 +21,7 @@ pub(crate) struct ProblemDetails {
     pub(crate) status: u16,
     /// A human-readable explanation of the problem.
     pub(crate) detail: String,
+    /// The machine-readable cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) code: Option<ProblemCode>,
     /// The node that is unreachable or needed for a quorum.
@@ -33,6 +36,7 @@ pub(crate) struct ProblemDetails {
     /// The leadership transfers that succeeded, if others failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) moved: Option<Vec<Transfer>>,
+    /// The leadership transfers that failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failed: Option<Vec<FailedTransfer>>,
 }

@@ -20,8 +20,9 @@ pub(crate) struct Rules {
     pub(crate) denies_by_default: bool,
 }
 
-/// An ACL rule. Unknown fields are kept, so that a client that reads, edits and writes back the
-/// list does not change the meaning of a rule from a later release.
+// Unknown fields are kept, so that a client that reads, edits and writes back the list does not
+// change the meaning of a rule from a later release.
+/// An ACL rule, as in `[[acl]]`. It has either `allow` or `deny`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Rule {
@@ -33,16 +34,18 @@ pub(crate) struct Rule {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) deny: Vec<String>,
     /// Topic filters, which may contain `%u` and `%c`.
+    #[cfg_attr(test, schemars(length(min = 1)))]
     pub(crate) topics: Vec<String>,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
 }
 
-/// The body of `PUT /rules`. The server parses each rule as a `config::RuleText`, which rejects
-/// unknown fields.
+// The server parses each rule as a `config::RuleText`, which rejects unknown fields.
+/// The body of `PUT /rules` and `POST /rules/preview`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "NewRules"))]
 pub(crate) struct NewRules<R = Rule> {
     /// The complete list, in evaluation order.
     pub(crate) rules: Vec<R>,
@@ -57,7 +60,7 @@ pub(crate) struct NewRules<R = Rule> {
 pub(crate) struct RulesReplaced {
     /// The number of rules now stored.
     pub(crate) rules: usize,
-    /// Rules that probably match less than intended, each with the fix.
+    /// Topics of the rules that probably match less than intended, each with the fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
 }
@@ -83,16 +86,16 @@ pub(crate) struct RulesPreview {
     pub(crate) shared_subscriptions: u64,
     /// The queued and in-flight messages that may no longer be delivered.
     pub(crate) queued_messages: u64,
-    /// How long those messages are kept for an undo (`auth.acl_grace`), in seconds.
+    /// How long the `queued_messages` are kept for an undo (`auth.acl_grace`), in seconds.
     pub(crate) grace_s: u64,
     /// The client IDs of up to 10 restricted clients.
     pub(crate) examples: Vec<String>,
-    /// Whether the counts are estimates: time ran out, or an offline session had an identity with
-    /// attributes that only its next login reveals.
+    /// Whether time ran out, a node did not respond, or an offline session belongs to a token or
+    /// `auth.http` user.
     pub(crate) is_estimate: bool,
     /// The nodes that did not respond. Their clients are judged by their stored sessions only.
     pub(crate) unreachable_nodes: Vec<u16>,
-    /// Rules that probably match less than intended, each with the fix.
+    /// Topics of the rules that probably match less than intended, each with the fix.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
 }

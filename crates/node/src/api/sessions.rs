@@ -10,7 +10,7 @@ use super::messages::NewMessage;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SessionDetails {
     pub(crate) client_id: String,
-    /// The user that owns the session.
+    /// The user that owns the session; null for a client without a username.
     pub(crate) user: Option<String>,
     pub(crate) shard: u16,
     pub(crate) connected: bool,
@@ -31,7 +31,8 @@ pub(crate) struct Session {
     pub(crate) expiry_interval_s: Option<u32>,
     /// `None` if the client is connected or the session never expires.
     pub(crate) expires_in_s: Option<u64>,
-    /// The time since the client disconnected; known only if `expires_in_s` is.
+    /// The time since the client disconnected; null if it is connected or its session never
+    /// expires.
     pub(crate) offline_s: Option<u64>,
     pub(crate) subscriptions: usize,
     pub(crate) in_flight: usize,
@@ -44,7 +45,8 @@ pub(crate) struct Session {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct QueuePage {
-    /// False if the session ends with its connection; its messages are then not listed.
+    /// False if the session exists only in a node's memory and ends with its connection. Its
+    /// messages are then not listed.
     pub(crate) stored: bool,
     pub(crate) queue: Vec<Delivery>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,7 +57,8 @@ pub(crate) struct QueuePage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct InFlightPage {
-    /// False if the session ends with its connection; its messages are then not listed.
+    /// False if the session exists only in a node's memory and ends with its connection. Its
+    /// messages are then not listed.
     pub(crate) stored: bool,
     pub(crate) inflight: Vec<Delivery>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,7 +83,7 @@ pub(crate) struct Delivery {
     /// An estimate, which is at most the uptime of the responding node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) age_s: Option<u64>,
-    /// The start of the payload as text. Absent for the viewer role.
+    /// The first 1 KiB of the payload as text. Absent for the `viewer` role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) preview: Option<String>,
 }
@@ -112,8 +115,10 @@ pub(crate) enum DeliveryState {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SubscriptionPage {
     pub(crate) subscriptions: Vec<Subscription>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
+    /// Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,
 }
@@ -129,7 +134,7 @@ pub(crate) struct Subscription {
     pub(crate) retain_as_published: bool,
     pub(crate) retain_handling: u32,
     pub(crate) identifier: Option<u32>,
-    /// Whether the subscription belongs to a persistent session.
+    /// False if the subscription ends with its connection.
     pub(crate) stored: bool,
 }
 
@@ -138,16 +143,20 @@ pub(crate) struct Subscription {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewSession {
+    /// The user that may resume the session. If null, the first client to connect may resume it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<String>,
-    /// The remaining lifetime; the default is the longest that the configuration allows.
+    /// The remaining lifetime. The default and maximum is `mqtt.session_expiry_max`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1)))]
     pub(crate) expires_in_s: Option<u32>,
     #[serde(default)]
     pub(crate) subscriptions: Vec<NewSubscription>,
+    /// QoS 1 and QoS 2 messages, oldest first.
     #[serde(default)]
     pub(crate) queue: Vec<QueuedMessage>,
-    /// If set, `queue` continues an import that has sent this many messages.
+    /// Continues an import that has sent this many messages. A part that is already stored is
+    /// ignored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) queue_offset: Option<u64>,
 }
@@ -158,6 +167,7 @@ pub(crate) struct NewSession {
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewSubscription {
     pub(crate) filter: String,
+    #[cfg_attr(test, schemars(range(max = 2)))]
     pub(crate) qos: u8,
     #[serde(default)]
     pub(crate) no_local: bool,
@@ -182,7 +192,7 @@ pub(crate) struct QueuedMessage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct SessionImported {
-    /// False if the session already existed and was left unchanged.
+    /// False if the client already had a session or a connection.
     pub(crate) created: bool,
 }
 

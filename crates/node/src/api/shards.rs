@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Shards {
     pub(crate) shards: Vec<Shard>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -17,6 +18,7 @@ pub(crate) struct Shards {
 /// A shard as seen by the node that served the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(rename = "ShardRef"))]
 pub(crate) struct ShardSummary {
     pub(crate) shard: u16,
     pub(crate) leader: Option<u16>,
@@ -39,7 +41,8 @@ pub(crate) struct Shard {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Replica {
     pub(crate) node: u16,
-    /// `None` if the replica has not been compared since its node started.
+    /// The last comparison with the other replicas; null if there has been none since the node
+    /// started.
     pub(crate) checked: Option<Comparison>,
     pub(crate) applied_index: u64,
     pub(crate) commit_index: u64,
@@ -52,10 +55,11 @@ pub(crate) struct Replica {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Comparison {
-    /// The log index at which the tables were hashed; 0 if the replica has not yet reached its
-    /// first comparison.
+    /// The log index of the comparison; 0 if the replica has not yet reached its first one.
     pub(crate) index: u64,
     pub(crate) hash: Option<String>,
+    /// `missed` means that the node could not hash its data at that index, and `reading` that it
+    /// has not finished.
     pub(crate) result: ComparisonResult,
 }
 
@@ -105,7 +109,7 @@ pub(crate) struct TransferRequest {
     /// The shard to transfer; the default is all shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shard: Option<u16>,
-    /// The node that becomes the leader.
+    /// The ID of the new leader.
     pub(crate) to: u16,
 }
 

@@ -10,6 +10,7 @@ use super::bridges::BridgeState;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Sinks {
     pub(crate) sinks: Vec<Sink>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -19,7 +20,8 @@ pub(crate) struct Sinks {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Sink {
     pub(crate) name: String,
-    /// `stalled` if the destination responds with errors, and `disconnected` if it does not respond.
+    /// The destination of a `stalled` sink responds with errors, and that of a `disconnected` one
+    /// does not respond. An `inactive` sink is not running.
     pub(crate) state: BridgeState,
     /// The time since it has started to work, or to fail.
     pub(crate) state_age_s: u64,
@@ -31,26 +33,27 @@ pub(crate) struct Sink {
     pub(crate) backlog_bytes: u64,
     /// How much of its nearest limit the queue uses.
     pub(crate) queue_percent: u64,
-    /// The age of the oldest of those messages.
+    /// The age of the oldest message in its queue.
     pub(crate) oldest_age_s: Option<u64>,
-    /// The messages that the destination has accepted.
+    /// The messages that the destination has accepted since the nodes started.
     pub(crate) written: u64,
-    /// The messages that have gone to the rejects table or the dead-letter topic.
+    /// Messages that have gone to the rejects table or the dead-letter topic.
     pub(crate) rejected: u64,
-    /// The messages that have expired, exceeded a limit or were lost: at QoS 0, as a dead letter without a
-    /// subscriber, or by the database.
+    /// Messages that have expired or exceeded a limit, lost QoS 0 messages, dead letters without a
+    /// subscriber, and rows that the database has lost.
     pub(crate) dropped: u64,
     pub(crate) last_error: Option<String>,
     /// The position of a message that has failed in a batch of its own, and may therefore be skipped.
     #[serde(default)]
     pub(crate) failing_position: Option<u64>,
-    /// Whether it has set many messages aside recently.
+    /// Whether the destination has rejected at least ten messages within five minutes.
     #[serde(default)]
     pub(crate) is_rejecting: bool,
-    /// The rows that its database has lost within the last hour.
+    /// The rows that the database was last found to have lost, within the last hour.
     #[serde(default)]
     pub(crate) lost_rows: Option<LostRows>,
-    /// Whether only its queue remains, because no responding node has the sink.
+    /// Whether only its queue remains, because no responding node has the sink. Its `url` is then
+    /// empty.
     #[serde(default)]
     pub(crate) is_removed: bool,
     #[serde(flatten)]
@@ -71,6 +74,6 @@ pub(crate) struct LostRows {
 pub(crate) struct Skipped {
     pub(crate) position: u64,
     pub(crate) topic: String,
-    /// Whether a subscriber of the dead-letter topic has it. Otherwise it was dropped.
+    /// Whether a subscriber of the dead-letter topic has the message. Otherwise it was dropped.
     pub(crate) is_dead_letter: bool,
 }

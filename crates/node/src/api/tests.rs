@@ -1,6 +1,7 @@
 //! Compatibility with the JSON of earlier and later releases, and report fixtures for other tests.
 
 mod openapi;
+mod schemas;
 mod shape;
 
 use std::fmt::Debug;

@@ -16,8 +16,9 @@ pub(crate) struct NewTrace {
     /// The topic filter to trace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) topic: Option<String>,
-    /// The duration of the trace; the default is 5 minutes.
+    /// The duration in seconds. The default is 300.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = 1, max = 86_400)))]
     pub(crate) for_s: Option<u64>,
 }
 
@@ -47,6 +48,7 @@ pub(crate) struct Trace {
     pub(crate) until: String,
     /// The steps recorded by all nodes, ordered by timestamp.
     pub(crate) steps: Vec<TraceStep>,
+    /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
@@ -55,11 +57,13 @@ pub(crate) struct Trace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct TraceStep {
-    /// The timestamp in RFC 3339 format, with milliseconds.
+    /// The time of the step, with milliseconds.
     pub(crate) at: String,
     /// The timestamp in microseconds since the Unix epoch.
     pub(crate) at_us: u64,
     pub(crate) node: u16,
+    /// `acknowledged` means that the broker acknowledged the message to its publisher, and `taken`
+    /// that the subscriber acknowledged it.
     pub(crate) step: StepKind,
     pub(crate) client_id: String,
     pub(crate) topic: String,

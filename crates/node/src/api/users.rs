@@ -27,8 +27,10 @@ pub(crate) struct User {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewUsers {
+    #[cfg_attr(test, schemars(length(min = 1)))]
     pub(crate) users: Vec<NewUser>,
-    /// Replace the passwords of existing users. Otherwise an existing user fails the whole request.
+    /// Overwrite the password and groups of existing users. Otherwise an existing user fails the
+    /// request.
     #[serde(default)]
     pub(crate) replace: bool,
 }
@@ -38,8 +40,11 @@ pub(crate) struct NewUsers {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub(crate) struct NewUser {
+    #[cfg_attr(test, schemars(length(min = 1, max = 250)))]
     pub(crate) name: String,
+    /// Exactly one of `password`, `hash` and `generate` is required.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(min = 1)))]
     pub(crate) password: Option<String>,
     /// A password hash in the format of the password file.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,7 +62,8 @@ pub(crate) struct NewUser {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UsersAdded {
     pub(crate) added: usize,
-    /// The generated secrets by username. They cannot be retrieved later.
+    /// The generated secrets by username. They cannot be retrieved later; if the response is lost,
+    /// repeat the request with `replace`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) secrets: BTreeMap<String, String>,
     /// The limits of the change. Earlier releases omit them.
@@ -71,11 +77,12 @@ pub(crate) struct UsersAdded {
 #[serde(deny_unknown_fields)]
 pub(crate) struct UserChange {
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(min = 1)))]
     pub(crate) password: Option<String>,
     /// A password hash in the format of the password file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hash: Option<String>,
-    /// Generate a secret, and return it in the response.
+    /// Replace the password with a generated secret, and return it in the response.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) generate: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,9 +117,9 @@ pub(crate) struct UserRemoved {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct UserWarning {
-    /// The config key that causes it: `auth.password_file`, `auth.scram_file`, `auth.http`,
-    /// `auth.jwt`, `auth.anonymous` or `listener.identity_from`. `unknown` means that the nodes
-    /// did not report their configuration.
+    /// The config key that offers another way to log in, or `unknown` if the nodes did not respond.
+    /// The keys are `auth.password_file`, `auth.scram_file`, `auth.http`, `auth.jwt`,
+    /// `auth.anonymous` and `listener.identity_from`.
     pub(crate) source: String,
     /// The nodes that it applies to.
     pub(crate) nodes: Vec<u16>,

@@ -1,231 +1,180 @@
-//! Checks that `docs/api/openapi.yaml` describes the request and response types.
+//! Checks that the schemas in `docs/api/openapi.yaml` are those of the types, and that each
+//! hand-written path refers to the right ones. `UPDATE=1` rewrites the schemas.
 
-use std::collections::BTreeSet;
+use std::{env, fs};
 
-use schemars::{JsonSchema, schema_for};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::shape::{Comparison, Direction, Shape, resolve};
+use super::schemas::Schemas;
+use super::shape::resolve;
 use crate::api::{
-    Empty, activity, alerts, bans, bridges, clients, cluster, config, events, groups, messages,
-    nodes, probes, problem, rules, sessions, shards, trace, users,
+    Empty, activity, alerts, bans, bridges, clients, cluster, config, groups, messages, nodes,
+    probes, problem, rules, sessions, shards, trace, users,
 };
 
-const OPENAPI: &str = include_str!("../../../../../docs/api/openapi.yaml");
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/api/openapi.yaml");
+/// The rest of the document after this line is generated.
+const SCHEMAS_START: &str = "\n  schemas:\n";
+const NOTICE: &str = "    # Generated from crates/node/src/api. Do not edit; see docs/recipes.md.";
 
-fn request_type(operation: &str) -> Option<Shape> {
+fn request_type(operation: &str, schemas: &mut Schemas) -> Option<Value> {
     Some(match operation {
-        "addMember" => shape::<cluster::NewMembers>(),
-        "finalizeUpgrade" => shape::<cluster::FinalizeRequest>(),
-        "transferLeaders" => shape::<shards::TransferRequest>(),
+        "addMember" => schemas.request::<cluster::NewMembers>(),
+        "finalizeUpgrade" => schemas.request::<cluster::FinalizeRequest>(),
+        "transferLeaders" => schemas.request::<shards::TransferRequest>(),
         "balanceLeaders" | "compareShards" | "undrainNode" | "reloadConfig" | "reloadTls"
-        | "backup" | "confirmBackup" => shape::<Empty>(),
-        "drainNode" => shape::<nodes::DrainRequest>(),
-        "importSession" => shape::<sessions::NewSession>(),
-        "addBan" => shape::<bans::NewBan>(),
-        "tailTopics" => shape::<activity::NewTail>(),
-        "declareGroup" => shape::<groups::NewGroup>(),
-        "publish" => shape::<messages::NewMessage>(),
-        "addUsers" => shape::<users::NewUsers>(),
-        "changeUser" => shape::<users::UserChange>(),
-        "replaceRules" | "previewRules" => shape::<rules::NewRules>(),
-        "startTrace" => shape::<trace::NewTrace>(),
-        "setLogLevel" => shape::<config::NewLogLevel>(),
+        | "backup" | "confirmBackup" => schemas.request::<Empty>(),
+        "drainNode" => schemas.request::<nodes::DrainRequest>(),
+        "importSession" => schemas.request::<sessions::NewSession>(),
+        "addBan" => schemas.request::<bans::NewBan>(),
+        "tailTopics" => schemas.request::<activity::NewTail>(),
+        "declareGroup" => schemas.request::<groups::NewGroup>(),
+        "publish" => schemas.request::<messages::NewMessage>(),
+        "addUsers" => schemas.request::<users::NewUsers>(),
+        "changeUser" => schemas.request::<users::UserChange>(),
+        "replaceRules" | "previewRules" => schemas.request::<rules::NewRules>(),
+        "startTrace" => schemas.request::<trace::NewTrace>(),
+        "setLogLevel" => schemas.request::<config::NewLogLevel>(),
         _ => return None,
     })
 }
 
-fn response_type(operation: &str) -> Option<Shape> {
+fn response_type(operation: &str, schemas: &mut Schemas) -> Option<Value> {
     Some(match operation {
-        "ready" => shape::<probes::Readiness>(),
-        "version" => shape::<probes::BuildInfo>(),
-        "getMe" => shape::<users::Caller>(),
-        "getAlerts" => shape::<alerts::Alerts>(),
-        "listSinks" => shape::<crate::api::sinks::Sinks>(),
-        "skipSinkMessage" => shape::<crate::api::sinks::Skipped>(),
-        "listBridges" => shape::<bridges::Bridges>(),
-        "getTop" => shape::<activity::Top>(),
-        "listRefusals" => shape::<activity::Refusals>(),
-        "listTopics" => shape::<activity::TopicPage>(),
-        "listBans" => shape::<bans::BanPage>(),
-        "addBan" => shape::<bans::Ban>(),
-        "removeBan" => shape::<bans::BanRemoved>(),
-        "purgeQueue" => shape::<sessions::QueuePurged>(),
-        "listGroups" => shape::<groups::GroupPage>(),
-        "declareGroup" | "removeGroup" => shape::<groups::GroupChanged>(),
-        "getCluster" => shape::<cluster::Cluster>(),
-        "addMember" => shape::<cluster::MembersAdded>(),
-        "removeMember" => shape::<cluster::MemberRemoved>(),
-        "finalizeUpgrade" => shape::<cluster::UpgradeStatus>(),
-        "transferLeaders" | "balanceLeaders" => shape::<shards::Transfers>(),
-        "getShards" => shape::<shards::Shards>(),
-        "compareShards" => shape::<shards::ComparisonStarted>(),
-        "getNode" => shape::<nodes::Node>(),
-        "getNodeHistory" => shape::<nodes::NodeHistory>(),
-        "isQuorumCritical" => shape::<nodes::QuorumCritical>(),
-        "drainNode" | "undrainNode" => shape::<nodes::Draining>(),
-        "listClients" => shape::<clients::ClientPage>(),
-        "getClient" => shape::<clients::ClientDetails>(),
-        "kickClient" => shape::<clients::Kicked>(),
-        "getSession" => shape::<sessions::SessionDetails>(),
-        "importSession" => shape::<sessions::SessionImported>(),
-        "endSession" => shape::<sessions::SessionEnded>(),
-        "getQueue" => shape::<sessions::QueuePage>(),
-        "getInflight" => shape::<sessions::InFlightPage>(),
+        "ready" => schemas.response::<probes::Readiness>(),
+        "version" => schemas.response::<probes::BuildInfo>(),
+        "getMe" => schemas.response::<users::Caller>(),
+        "getAlerts" => schemas.response::<alerts::Alerts>(),
+        "listSinks" => schemas.response::<crate::api::sinks::Sinks>(),
+        "skipSinkMessage" => schemas.response::<crate::api::sinks::Skipped>(),
+        "listBridges" => schemas.response::<bridges::Bridges>(),
+        "getTop" => schemas.response::<activity::Top>(),
+        "listRefusals" => schemas.response::<activity::Refusals>(),
+        "listTopics" => schemas.response::<activity::TopicPage>(),
+        "listBans" => schemas.response::<bans::BanPage>(),
+        "addBan" => schemas.response::<bans::Ban>(),
+        "removeBan" => schemas.response::<bans::BanRemoved>(),
+        "purgeQueue" => schemas.response::<sessions::QueuePurged>(),
+        "listGroups" => schemas.response::<groups::GroupPage>(),
+        "declareGroup" | "removeGroup" => schemas.response::<groups::GroupChanged>(),
+        "getCluster" => schemas.response::<cluster::Cluster>(),
+        "addMember" => schemas.response::<cluster::MembersAdded>(),
+        "removeMember" => schemas.response::<cluster::MemberRemoved>(),
+        "finalizeUpgrade" => schemas.response::<cluster::UpgradeStatus>(),
+        "transferLeaders" | "balanceLeaders" => schemas.response::<shards::Transfers>(),
+        "getShards" => schemas.response::<shards::Shards>(),
+        "compareShards" => schemas.response::<shards::ComparisonStarted>(),
+        "getNode" => schemas.response::<nodes::Node>(),
+        "getNodeHistory" => schemas.response::<nodes::NodeHistory>(),
+        "isQuorumCritical" => schemas.response::<nodes::QuorumCritical>(),
+        "drainNode" | "undrainNode" => schemas.response::<nodes::Draining>(),
+        "listClients" => schemas.response::<clients::ClientPage>(),
+        "getClient" => schemas.response::<clients::ClientDetails>(),
+        "kickClient" => schemas.response::<clients::Kicked>(),
+        "getSession" => schemas.response::<sessions::SessionDetails>(),
+        "importSession" => schemas.response::<sessions::SessionImported>(),
+        "endSession" => schemas.response::<sessions::SessionEnded>(),
+        "getQueue" => schemas.response::<sessions::QueuePage>(),
+        "getInflight" => schemas.response::<sessions::InFlightPage>(),
         "getSessionSubscriptions" | "listSubscriptions" | "matchTopic" => {
-            shape::<sessions::SubscriptionPage>()
+            schemas.response::<sessions::SubscriptionPage>()
         }
-        "publish" => shape::<messages::Published>(),
-        "listRetained" => shape::<messages::RetainedPage>(),
-        "getRetained" => shape::<messages::RetainedMessage>(),
-        "clearRetained" | "clearRetainedMatching" => shape::<messages::Cleared>(),
-        "listUsers" => shape::<users::UserPage>(),
-        "addUsers" => shape::<users::UsersAdded>(),
-        "changeUser" => shape::<users::UserChanged>(),
-        "removeUser" => shape::<users::UserRemoved>(),
-        "listRules" => shape::<rules::Rules>(),
-        "replaceRules" => shape::<rules::RulesReplaced>(),
-        "previewRules" => shape::<rules::RulesPreview>(),
-        "startTrace" => shape::<trace::TraceStarted>(),
-        "getTrace" => shape::<trace::Trace>(),
-        "stopTrace" => shape::<trace::TraceStopped>(),
-        "getConfig" => shape::<config::EffectiveConfig>(),
-        "reloadConfig" => shape::<config::ConfigReloaded>(),
-        "reloadTls" => shape::<config::TlsReloaded>(),
-        "setLogLevel" => shape::<config::LogLevel>(),
-        "confirmBackup" => shape::<cluster::BackupConfirmed>(),
+        "publish" => schemas.response::<messages::Published>(),
+        "listRetained" => schemas.response::<messages::RetainedPage>(),
+        "getRetained" => schemas.response::<messages::RetainedMessage>(),
+        "clearRetained" | "clearRetainedMatching" => schemas.response::<messages::Cleared>(),
+        "listUsers" => schemas.response::<users::UserPage>(),
+        "addUsers" => schemas.response::<users::UsersAdded>(),
+        "changeUser" => schemas.response::<users::UserChanged>(),
+        "removeUser" => schemas.response::<users::UserRemoved>(),
+        "listRules" => schemas.response::<rules::Rules>(),
+        "replaceRules" => schemas.response::<rules::RulesReplaced>(),
+        "previewRules" => schemas.response::<rules::RulesPreview>(),
+        "startTrace" => schemas.response::<trace::TraceStarted>(),
+        "getTrace" => schemas.response::<trace::Trace>(),
+        "stopTrace" => schemas.response::<trace::TraceStopped>(),
+        "getConfig" => schemas.response::<config::EffectiveConfig>(),
+        "reloadConfig" => schemas.response::<config::ConfigReloaded>(),
+        "reloadTls" => schemas.response::<config::TlsReloaded>(),
+        "setLogLevel" => schemas.response::<config::LogLevel>(),
+        "confirmBackup" => schemas.response::<cluster::BackupConfirmed>(),
         _ => return None,
     })
-}
-
-fn derived_shape<T: JsonSchema>() -> Shape {
-    let schema = json!(schema_for!(T));
-    Shape::read(&schema, &schema)
-}
-
-fn shape<T: JsonSchema + Serialize + DeserializeOwned>() -> Shape {
-    let mut shape = derived_shape::<T>();
-    shape.probe(|value| Some(json!(serde_json::from_value::<T>(value).ok()?)));
-    shape
-}
-
-fn document() -> Value {
-    serde_norway::from_str(OPENAPI).unwrap()
 }
 
 fn values(object: &Value) -> impl Iterator<Item = &Value> {
     object.as_object().into_iter().flat_map(|map| map.values())
 }
 
-/// Returns every difference between `document` and the types, as `path: difference`.
-fn differences(document: &Value) -> Vec<String> {
-    let mut differences = BTreeSet::new();
-    let mut compare = |path: &str, direction, schema: &Value, code: Option<&Shape>| {
-        let Some(code) = code else {
-            if !schema.is_null() {
-                differences.insert(format!("{path}: a JSON body without a type"));
-            }
+/// Adds the types of all operations to `schemas`. Returns the bodies that do not refer to their type.
+fn add_operations(document: &Value, schemas: &mut Schemas) -> Vec<String> {
+    let mut errors = Vec::new();
+    let mut check = |place: &str, body: &Value, expected: Option<&Value>| {
+        if body.get("schema") == expected {
             return;
-        };
-        let differences = &mut differences;
-        let mut comparison = Comparison {
-            direction,
-            differences,
-        };
-        comparison.compare(path, &Shape::read(schema, document), code);
+        }
+        errors.push(match expected {
+            Some(reference) => format!("{place}: expected {reference}"),
+            None => format!("{place}: a JSON body without a type"),
+        });
     };
-    let problem = shape::<problem::ProblemDetails>();
+    let problem = schemas.response::<problem::ProblemDetails>();
     for operation in values(&document["paths"]).flat_map(values) {
         let id = operation["operationId"].as_str().unwrap();
-        let body = resolve(&operation["requestBody"], document);
-        let schema = &body["content"]["application/json"]["schema"];
-        let (path, code) = (format!("{id} request"), request_type(id));
-        compare(&path, Direction::Request, schema, code.as_ref());
+        let body = &resolve(&operation["requestBody"], document)["content"]["application/json"];
+        check(
+            &format!("{id} request"),
+            body,
+            request_type(id, schemas).as_ref(),
+        );
 
-        let (path, code) = (format!("{id} response"), response_type(id));
+        let expected = response_type(id, schemas);
         for (status, response) in operation["responses"].as_object().unwrap() {
+            let place = format!("{id} {status}");
             let content = &resolve(response, document)["content"];
-            let schema = &content["application/json"]["schema"];
-            if status == "200" || !schema.is_null() {
-                compare(&path, Direction::Response, schema, code.as_ref());
+            let body = &content["application/json"];
+            if status == "200" || !body.is_null() {
+                check(&place, body, expected.as_ref());
             }
             if let Some(body) = content.get("application/problem+json") {
-                compare(
-                    "Problem",
-                    Direction::Response,
-                    &body["schema"],
-                    Some(&problem),
-                );
+                check(&place, body, Some(&problem));
             }
         }
     }
-    // Events are never deserialized, so they cannot be probed. `at` is omitted instead of null.
-    let mut event = derived_shape::<events::Stamped<'_>>();
-    event.omit_null("at");
-    let schema = &document["components"]["schemas"]["Event"];
-    compare("Event", Direction::Response, schema, Some(&event));
-    differences.into_iter().collect()
-}
-
-/// Returns the differences after `edit` has changed the part of the document at `pointer`.
-fn differences_after(pointer: &str, edit: impl FnOnce(&mut Value)) -> Vec<String> {
-    let mut document = document();
-    edit(document.pointer_mut(pointer).unwrap());
-    differences(&document)
+    errors
 }
 
 #[test]
 fn the_openapi_document_matches_the_types() {
-    let differences = differences(&document());
-    assert!(
-        differences.is_empty(),
-        "docs/api/openapi.yaml differs from the types:\n{}",
-        differences.join("\n")
-    );
+    let text = fs::read_to_string(PATH).unwrap();
+    let (hand_written, _) = text.split_once(SCHEMAS_START).unwrap();
+    let mut schemas = Schemas::new();
+    let errors = add_operations(&serde_norway::from_str(hand_written).unwrap(), &mut schemas);
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+    schemas.add_events();
+
+    let mut expected = format!("{hand_written}{SCHEMAS_START}{NOTICE}\n");
+    for line in serde_norway::to_string(&schemas.finish()).unwrap().lines() {
+        expected.extend(["    ", line, "\n"]);
+    }
+    if env::var_os("UPDATE").is_some() {
+        fs::write(PATH, expected).unwrap();
+    } else {
+        assert!(
+            text == expected,
+            "docs/api/openapi.yaml is out of date: run this test with UPDATE=1"
+        );
+    }
 }
 
 #[test]
-fn a_renamed_field_is_reported() {
-    let differences = differences_after("/components/schemas/Alert/properties", |properties| {
-        let detail = properties.as_object_mut().unwrap().remove("detail");
-        properties["message"] = detail.unwrap();
-    });
-    let expected = [
-        "getAlerts response.alerts[].detail: only in the type",
-        "getAlerts response.alerts[].message: only in the document",
-    ];
-    assert_eq!(differences, expected);
-}
-
-#[test]
-fn a_changed_type_or_constraint_is_reported() {
-    let differences = differences_after("/components/schemas", |schemas| {
-        schemas["Alert"]["properties"]["detail"]["type"] = json!("integer");
-        schemas["Alert"]["properties"]["node"]["type"] = json!("integer");
-        schemas["Alert"]["properties"]["severity"]["enum"] = json!(["warning"]);
-        schemas["Alert"]["required"] = json!(["severity", "detail"]);
-        schemas["NewTrace"]["additionalProperties"] = json!(true);
-        schemas["NewTrace"]["required"] = json!(["topic"]);
-        schemas["Problem"]["properties"]["node"]["type"] = json!(["integer", "null"]);
-    });
-    let expected = [
-        "Problem.node: nullable only in the document",
-        r#"getAlerts response.alerts[].detail: documented as {"integer"}, but is {"string"}"#,
-        "getAlerts response.alerts[].name: required only by the type",
-        "getAlerts response.alerts[].node: nullable only in the type",
-        r#"getAlerts response.alerts[].severity: enum values on one side only: ["critical"]"#,
-        "startTrace request.topic: required by the document, but the type may omit it",
-        "startTrace request: unknown properties are rejected on one side only",
-    ];
-    assert_eq!(differences, expected);
-}
-
-#[test]
-fn an_operation_without_a_type_is_reported() {
-    let differences = differences_after("/paths/~1version/get", |operation| {
-        operation["operationId"] = json!("new");
-    });
-    assert_eq!(differences, ["new response: a JSON body without a type"]);
+fn a_body_that_does_not_refer_to_its_type_is_reported() {
+    let errors = |id: &str| {
+        let response = json!({"content": {"application/json": {"schema": {"type": "object"}}}});
+        let operation = json!({"operationId": id, "responses": {"200": response}});
+        let document = json!({"paths": {"/version": {"get": operation}}});
+        add_operations(&document, &mut Schemas::new())
+    };
+    assert_eq!(errors("new"), ["new 200: a JSON body without a type"]);
+    assert!(errors("version")[0].contains("schemas/BuildInfo"));
 }

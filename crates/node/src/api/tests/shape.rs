@@ -1,21 +1,24 @@
-//! The structure of a JSON value, read from a JSON Schema, and the comparison of two structures.
+//! The structure of a JSON value, read from a JSON Schema, and how a type serializes its fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
 /// The variant that stands for the values of later releases. It is not part of the API.
-const FALLBACK: &str = "unknown";
+pub(super) const FALLBACK: &str = "unknown";
 
 /// Deserializes a value into an API type and serializes it again. `None` if the type rejects it.
 pub(super) type RoundTrip = fn(Value) -> Option<Value>;
 
-/// Whether the server reads or writes a body.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Direction {
-    Request,
-    Response,
+/// How a type serializes one of its fields.
+#[derive(Clone, Copy)]
+pub(super) struct Presence {
+    pub(super) is_nullable: bool,
+    pub(super) may_be_omitted: bool,
 }
+
+/// The presence of each field, by `Schema.field`.
+pub(super) type Presences = BTreeMap<String, Presence>;
 
 /// A schema with its references resolved, and without its descriptions and value ranges.
 #[derive(Default)]
@@ -29,15 +32,8 @@ pub(super) struct Shape {
     element: Option<Box<Self>>,
     /// The length of a tuple.
     length: Option<usize>,
-    /// The alternatives of a union of objects, in order.
-    variants: Vec<Self>,
-    /// Whether an object accepts (`true`) or rejects unknown properties, if that is specified.
-    additional: Option<bool>,
-    is_nullable: bool,
-    /// Whether the enclosing object is invalid without this property.
-    is_required: bool,
-    /// Whether the type may omit this property when it is serialized. Set by [`Shape::probe`].
-    is_omitted: bool,
+    /// The name of the referenced schema; empty for an inline one.
+    name: String,
 }
 
 impl Shape {
@@ -49,37 +45,27 @@ impl Shape {
     }
 
     fn merge(&mut self, schema: &Value, root: &Value) {
-        let schema = resolve(schema, root);
-        for name in strings(&schema["type"]) {
-            if name == "null" {
-                self.is_nullable = true;
-            } else {
-                self.types.insert(name.to_owned());
-            }
+        if let Some((_, name)) = schema["$ref"].as_str().and_then(|it| it.rsplit_once('/')) {
+            name.clone_into(&mut self.name);
         }
+        let schema = resolve(schema, root);
+        let types = strings(&schema["type"]).filter(|name| *name != "null");
+        self.types.extend(types.map(str::to_owned));
         let values = strings(&schema["enum"]).filter(|value| *value != FALLBACK);
         self.values.extend(values.map(str::to_owned));
 
-        list(&schema["allOf"]).for_each(|part| self.merge(part, root));
-        let alternatives = list(&schema["anyOf"]).chain(list(&schema["oneOf"]));
-        let alternatives: Vec<_> = alternatives
-            .filter(|alternative| alternative["required"] != json!([FALLBACK]))
-            .collect();
-        let is_object = |part: &&Value| resolve(part, root)["type"] == "object";
-        if alternatives.iter().all(is_object) {
-            let variants = alternatives.iter().map(|part| Self::read(part, root));
-            self.variants.extend(variants);
-        } else {
-            alternatives.iter().for_each(|part| self.merge(part, root));
+        for keyword in ["allOf", "anyOf", "oneOf"] {
+            for part in list(&schema[keyword]) {
+                if part["required"] != json!([FALLBACK]) {
+                    self.merge(part, root);
+                }
+            }
         }
-
         for (name, property) in schema["properties"].as_object().into_iter().flatten() {
-            let mut property = Self::read(property, root);
-            property.is_required = strings(&schema["required"]).any(|other| other == name);
+            let property = Self::read(property, root);
             self.properties.insert(name.clone(), property);
         }
         let (items, additional) = (&schema["items"], &schema["additionalProperties"]);
-        self.additional = additional.as_bool().or(self.additional);
         self.length = items.as_array().map(Vec::len).or(self.length);
         for element in list(items).chain([items, additional]) {
             if element.is_object() {
@@ -90,14 +76,20 @@ impl Shape {
 
     /// Determines how a type treats each absent or null property, by trying it. The derived schema
     /// does not reflect `skip_serializing_if` and `deserialize_with`.
-    pub(super) fn probe(&mut self, round_trip: RoundTrip) {
+    pub(super) fn probe(&self, round_trip: RoundTrip, found: &mut Presences) {
         let example = self.example();
         assert!(round_trip(example.clone()).is_some(), "rejected: {example}");
-        self.probe_at("", &example, round_trip);
+        self.probe_at("", &example, round_trip, found);
     }
 
-    fn probe_at(&mut self, pointer: &str, example: &Value, round_trip: RoundTrip) {
-        for (name, property) in &mut self.properties {
+    fn probe_at(
+        &self,
+        pointer: &str,
+        example: &Value,
+        round_trip: RoundTrip,
+        found: &mut Presences,
+    ) {
+        for (name, property) in &self.properties {
             let inner = format!("{pointer}/{name}");
             let (mut absent, mut null) = (example.clone(), example.clone());
             let object = absent.pointer_mut(pointer).unwrap();
@@ -105,22 +97,16 @@ impl Shape {
             *null.pointer_mut(&inner).unwrap() = Value::Null;
             let (absent, null) = (round_trip(absent), round_trip(null));
 
-            property.is_required = absent.is_none();
-            property.is_omitted = absent.is_some_and(|json| json.pointer(&inner).is_none());
-            property.is_nullable =
-                null.is_some_and(|json| json.pointer(&inner) == Some(&Value::Null));
-            property.probe_at(&inner, example, round_trip);
+            let presence = Presence {
+                is_nullable: null.is_some_and(|json| json.pointer(&inner) == Some(&Value::Null)),
+                may_be_omitted: absent.is_some_and(|json| json.pointer(&inner).is_none()),
+            };
+            found.insert(format!("{}.{name}", self.name), presence);
+            property.probe_at(&inner, example, round_trip, found);
         }
-        if let Some(element) = &mut self.element {
-            element.probe_at(&format!("{pointer}/0"), example, round_trip);
+        if let Some(element) = &self.element {
+            element.probe_at(&format!("{pointer}/0"), example, round_trip, found);
         }
-    }
-
-    /// Records that the type omits `property` instead of serializing it as `null`.
-    pub(super) fn omit_null(&mut self, property: &str) {
-        let property = self.properties.get_mut(property).unwrap();
-        property.is_nullable = false;
-        property.is_omitted = true;
     }
 
     /// Returns a value with every property present. Arrays and maps have an element at `0`.
@@ -141,81 +127,6 @@ impl Shape {
     }
 }
 
-/// Collects the differences between the document and a type.
-pub(super) struct Comparison<'a> {
-    pub(super) direction: Direction,
-    pub(super) differences: &'a mut BTreeSet<String>,
-}
-
-impl Comparison<'_> {
-    /// Compares the values at `path`, and everything that they contain.
-    pub(super) fn compare(&mut self, path: &str, document: &Shape, code: &Shape) {
-        if document.types != code.types {
-            let (document, code) = (&document.types, &code.types);
-            return self.report(
-                path,
-                &format!("documented as {document:?}, but is {code:?}"),
-            );
-        }
-        self.compare_constraints(path, document, code);
-
-        let names = document.properties.keys().chain(code.properties.keys());
-        for name in names.collect::<BTreeSet<_>>() {
-            let path = format!("{path}.{name}");
-            let (document, code) = (document.properties.get(name), code.properties.get(name));
-            self.compare_optional(&path, document, code);
-        }
-        for index in 0..document.variants.len().max(code.variants.len()) {
-            let path = format!("{path}(variant {index})");
-            let (document, code) = (document.variants.get(index), code.variants.get(index));
-            self.compare_optional(&path, document, code);
-        }
-        let (document, code) = (document.element.as_deref(), code.element.as_deref());
-        self.compare_optional(&format!("{path}[]"), document, code);
-    }
-
-    fn compare_optional(&mut self, path: &str, document: Option<&Shape>, code: Option<&Shape>) {
-        match (document, code) {
-            (Some(document), Some(code)) => self.compare(path, document, code),
-            (Some(_), None) => self.report(path, "only in the document"),
-            (None, Some(_)) => self.report(path, "only in the type"),
-            (None, None) => {}
-        }
-    }
-
-    fn compare_constraints(&mut self, path: &str, document: &Shape, code: &Shape) {
-        // In a request, `null` is equivalent to omitting the field, and need not be documented.
-        let accepts_null = self.direction == Direction::Request && code.is_omitted;
-        if code.is_nullable && !document.is_nullable {
-            self.report(path, "nullable only in the type");
-        }
-        if document.is_nullable && !code.is_nullable && !accepts_null {
-            self.report(path, "nullable only in the document");
-        }
-        // The document may require a field that has a default for the sake of earlier releases.
-        if code.is_required && !document.is_required {
-            self.report(path, "required only by the type");
-        }
-        if document.is_required && code.is_omitted {
-            self.report(path, "required by the document, but the type may omit it");
-        }
-        // The document may list the values of a plain string, which the handler validates.
-        if !code.values.is_empty() && document.values != code.values {
-            let values: Vec<_> = document.values.symmetric_difference(&code.values).collect();
-            self.report(path, &format!("enum values on one side only: {values:?}"));
-        }
-        // A type that keeps unknown fields leaves it to the handler to reject them.
-        let rejects_unknown = |shape: &Shape| shape.additional == Some(false);
-        if code.additional != Some(true) && rejects_unknown(document) != rejects_unknown(code) {
-            self.report(path, "unknown properties are rejected on one side only");
-        }
-    }
-
-    fn report(&mut self, path: &str, difference: &str) {
-        self.differences.insert(format!("{path}: {difference}"));
-    }
-}
-
 /// Follows `$ref`, if `value` has one.
 pub(super) fn resolve<'a>(value: &'a Value, root: &'a Value) -> &'a Value {
     let Some(reference) = value["$ref"].as_str() else {
@@ -225,11 +136,11 @@ pub(super) fn resolve<'a>(value: &'a Value, root: &'a Value) -> &'a Value {
     target.unwrap_or_else(|| panic!("unresolved reference {reference}"))
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
 /// Returns a string, or the strings in an array.
-fn strings(value: &Value) -> impl Iterator<Item = &str> {
+pub(super) fn strings(value: &Value) -> impl Iterator<Item = &str> {
     list(value).chain([value]).filter_map(Value::as_str)
 }

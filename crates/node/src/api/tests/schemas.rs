@@ -1,0 +1,240 @@
+//! Generates the OpenAPI schemas of the API types.
+//!
+//! schemars describes what a type accepts, which suits a request. The schema of a response describes
+//! what the server writes, so it requires every field that is always serialized.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use schemars::r#gen::{SchemaGenerator, SchemaSettings};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use super::shape::{FALLBACK, Presence, Presences, Shape, list, strings};
+use crate::api::events::Stamped;
+
+/// Response fields that this release always writes, but that a client must not require, usually
+/// because earlier releases omit them.
+const OPTIONAL_FIELDS: &[&str] = &[
+    "Cluster.broken_links",
+    "Cluster.cluster_id",
+    "Cluster.history_conflicts",
+    "Link.connect_error",
+    "Link.round_trip_ms",
+    "Rules.denies_by_default",
+    "Session.offline_s",
+    "Sink.failing_position",
+    "Sink.is_rejecting",
+    "Sink.is_removed",
+    "Sink.lost_rows",
+    "Trace.client",
+    "Trace.topic",
+    "TraceStep.message",
+    "TraceStep.packet_id",
+    "UserChanged.warnings",
+    "UserRemoved.warnings",
+    "UsersAdded.warnings",
+];
+
+/// Returns the keywords for which schemars has no attribute, by their place in the schemas.
+fn extra_keywords() -> Value {
+    json!({
+        "/Disconnection/properties/at": {"format": "date-time"},
+        "/Event/properties/at": {"format": "date-time"},
+        "/NewGroup": {"dependentRequired": {"max_deliveries": ["dead_letter_topic"]}},
+        "/NewMembers/properties/members/items": {"examples": ["4@node-4:7400"]},
+        "/NewMessage": {"not": {"required": ["payload", "payload_base64"]}},
+        "/NewMessage/properties/correlation_data_base64": {"contentEncoding": "base64"},
+        "/NewMessage/properties/payload_base64": {"contentEncoding": "base64"},
+        "/NewMessage/properties/qos": {"enum": [0, 1, 2]},
+        "/QuorumCritical/properties/critical": {"const": false},
+        "/Rule": {"additionalProperties": false},
+        "/Rule/properties/allow/items": {"enum": ["publish", "subscribe"]},
+        "/Rule/properties/deny/items": {"enum": ["publish", "subscribe"]},
+        "/Trace/properties/until": {"format": "date-time"},
+        "/TraceStarted/properties/until": {"format": "date-time"},
+        "/TraceStep/properties/at": {"format": "date-time"},
+    })
+}
+
+/// Whether the server reads or writes a body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Request,
+    Response,
+}
+
+/// The schemas of the types added so far, and of the types that they contain.
+pub(super) struct Schemas {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+    presences: Presences,
+}
+
+impl Schemas {
+    pub(super) fn new() -> Self {
+        let mut settings = SchemaSettings::draft2019_09();
+        "#/components/schemas/".clone_into(&mut settings.definitions_path);
+        Self {
+            requests: settings.clone().into_generator(),
+            responses: settings.into_generator(),
+            presences: Presences::new(),
+        }
+    }
+
+    /// Adds the type of a request, and returns a reference to its schema.
+    pub(super) fn request<T: JsonSchema>(&mut self) -> Value {
+        json!(self.requests.subschema_for::<T>())
+    }
+
+    /// Adds the type of a response, and returns a reference to its schema.
+    pub(super) fn response<T: JsonSchema + Serialize + DeserializeOwned>(&mut self) -> Value {
+        let reference = json!(self.responses.subschema_for::<T>());
+        let root = json!({"components": {"schemas": self.responses.definitions()}});
+        Shape::read(&reference, &root).probe(
+            |value| Some(json!(serde_json::from_value::<T>(value).ok()?)),
+            &mut self.presences,
+        );
+        reference
+    }
+
+    /// Adds the events, which cannot be probed because they are never deserialized.
+    pub(super) fn add_events(&mut self) {
+        self.responses.subschema_for::<Stamped<'_>>();
+        let at = Presence {
+            is_nullable: false,
+            may_be_omitted: true,
+        };
+        self.presences.insert("Event.at".to_owned(), at);
+    }
+
+    /// Returns the schemas by name. A type that is used in both directions is described as a request.
+    pub(super) fn finish(self) -> Value {
+        let mut schemas = json!({});
+        for (name, schema) in self.responses.definitions() {
+            schemas[name] = json!(schema);
+            self.set_presence(name, &mut schemas[name]);
+            normalize(&mut schemas[name], Direction::Response);
+        }
+        for (name, schema) in self.requests.definitions() {
+            schemas[name] = json!(schema);
+            normalize(&mut schemas[name], Direction::Request);
+        }
+        for (pointer, keywords) in extra_keywords().as_object().unwrap() {
+            let schema = schemas.pointer_mut(pointer).and_then(Value::as_object_mut);
+            let schema = schema.unwrap_or_else(|| panic!("no schema at {pointer}"));
+            schema.extend(keywords.as_object().unwrap().clone());
+        }
+        schemas
+    }
+
+    /// Marks the fields of a response as required and nullable according to how they are serialized.
+    fn set_presence(&self, name: &str, schema: &mut Value) {
+        if let Some(Value::Array(variants)) = schema.get_mut("anyOf") {
+            for variant in variants {
+                self.set_presence(name, variant);
+            }
+        }
+        let Some(Value::Object(properties)) = schema.get_mut("properties") else {
+            return;
+        };
+        let mut required = BTreeSet::new();
+        for (field, property) in properties {
+            let path = format!("{name}.{field}");
+            let presence = self.presences.get(&path);
+            if presence.is_some_and(|it| !it.is_nullable) {
+                remove_null(property);
+            }
+            if presence.is_none_or(|it| !it.may_be_omitted)
+                && !OPTIONAL_FIELDS.contains(&path.as_str())
+            {
+                required.insert(field.clone());
+            }
+        }
+        if !required.is_empty() {
+            schema["required"] = json!(required);
+        }
+    }
+}
+
+/// Turns the schema of an `Option<T>`, which lists `T` first, into that of `T`.
+fn remove_null(schema: &mut Value) {
+    if schema["type"].is_array() {
+        schema["type"] = schema["type"][0].take();
+    } else if let Some(alternatives) = schema.as_object_mut().unwrap().remove("anyOf") {
+        schema["$ref"] = alternatives[0]["$ref"].clone();
+    }
+}
+
+/// Converts a derived schema to OpenAPI 3.1, and removes what is specific to Rust.
+fn normalize(schema: &mut Value, direction: Direction) {
+    let Value::Object(schema) = schema else {
+        return;
+    };
+    merge_enum_variants(schema);
+    if let Some(Value::String(text)) = schema.get_mut("description") {
+        *text = text
+            .replace("`None`", "`null`")
+            .replace("[`", "`")
+            .replace("`]", "`");
+    }
+    // The only tuples are pairs of strings.
+    if let Some(items) = schema.get_mut("items")
+        && items.is_array()
+    {
+        *items = items[0].take();
+    }
+    let maximum: Option<u32> = match schema.remove("format").as_ref().and_then(Value::as_str) {
+        Some("uint8") => Some(u8::MAX.into()),
+        Some("uint16") => Some(u16::MAX.into()),
+        Some("uint32") => Some(u32::MAX),
+        _ => None,
+    };
+    if direction == Direction::Response {
+        schema.remove("default");
+        schema.remove("minimum");
+    } else if let Some(maximum) = maximum {
+        schema.entry("maximum").or_insert(maximum.into());
+    }
+    for (keyword, value) in schema {
+        match (keyword.as_str(), value) {
+            // schemars stores bounds as floats.
+            ("minimum" | "maximum", Value::Number(bound)) => {
+                *bound = bound.as_f64().unwrap().to_string().parse().unwrap();
+            }
+            ("properties", Value::Object(properties)) => {
+                for property in properties.values_mut() {
+                    normalize(property, direction);
+                }
+            }
+            ("anyOf" | "allOf", Value::Array(parts)) => {
+                for part in parts {
+                    normalize(part, direction);
+                }
+            }
+            ("items" | "additionalProperties", element) => normalize(element, direction),
+            _ => {}
+        }
+    }
+}
+
+/// Replaces the alternatives of an enum with one list of values, and appends their descriptions.
+fn merge_enum_variants(schema: &mut Map<String, Value>) {
+    let Some(variants) = schema.remove("oneOf") else {
+        return;
+    };
+    let mut lines = vec![schema["description"].as_str().unwrap().to_owned()];
+    let mut values = Vec::new();
+    for variant in list(&variants) {
+        for value in strings(&variant["enum"]).filter(|value| *value != FALLBACK) {
+            values.push(value);
+            if let Some(text) = variant["description"].as_str() {
+                lines.push(format!("- `{value}`: {text}"));
+            }
+        }
+    }
+    schema.insert("type".to_owned(), json!("string"));
+    schema.insert("enum".to_owned(), json!(values));
+    schema.insert("description".to_owned(), json!(lines.join("\n")));
+}
