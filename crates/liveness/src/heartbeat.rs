@@ -35,7 +35,8 @@ pub enum Readiness {
 pub enum Grant {
     /// The reply counts toward the sender's lease.
     Granted(LeaseTerms),
-    /// The receiver has not caught up or, if this has its incarnation, does not know the sender's.
+    /// With `None`, the receiver is still catching up. With its incarnation, the receiver is ready, but does
+    /// not know the sender's incarnation yet.
     NotReady(Option<Incarnation>),
     /// The receiver has no incarnation.
     NoIncarnation,

@@ -38,7 +38,7 @@ pub struct ReachedPeer {
 pub struct Role {
     /// Its log votes in every shard.
     pub votes: bool,
-    /// It has caught up, is counted, and accepts clients.
+    /// It has caught up, counts toward the majority of the members, and accepts clients.
     pub serves: bool,
     /// It is drained and has no clients.
     pub drained: bool,

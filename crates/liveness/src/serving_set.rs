@@ -218,7 +218,7 @@ impl Liveness {
         self.reachability.timeout() / 2
     }
 
-    /// Returns the incarnations that have been outside the chosen set for
+    /// Returns the incarnations that have been outside the chosen set for at least
     /// `cluster.node_down_after`, including the detection time. Returns none if this node is
     /// outside as well.
     pub(crate) fn partitioned_incarnations(&self) -> Vec<(NodeId, Incarnation)> {

@@ -1,6 +1,6 @@
 //! The background work of a shard's leader: wills, expiry, outboxes, steps and the duties of groups.
 //!
-//! Every node runs these tasks, and each task acts only on the shards that the node currently leads. To add a
+//! Every node runs these tasks, so a task must check that the node leads a shard before it proposes. To add a
 //! job, write a function in a new file here that reads the local replica, and passes its commands to
 //! `propose_as_leader`. Call it from `leader_duties::run` if every 100 ms is often enough, or start a task for
 //! it in [`Jobs::spawn`]. The commands must be safe to repeat, because the next leader may propose them again.

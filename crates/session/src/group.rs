@@ -13,7 +13,7 @@
 //! not accepted.
 //!
 //! # Invariants
-//! 1. Each job is exactly one of queued, ready, lent, dead, acknowledged, or counted as dropped.
+//! 1. Each job is exactly one of queued, ready, lent, resting, dead, acknowledged, or counted as dropped.
 //! 2. A job that is lent at QoS 2 or 0 is sent to at most one session.
 //! 3. No loan waits behind the queue of a member.
 //! 4. When nothing is due, no member with a free window has a job that it may take.

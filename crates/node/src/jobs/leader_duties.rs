@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// At most this much of the time between two rounds counts as time in which this node has served.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Runs the duties for the shards that this node currently leads, until the node stops.
+/// Runs until the node stops. Every node counts the time that it serves and lifts fences; the duties in the
+/// inner loop are only for the shards that this node currently leads.
 pub(crate) async fn run(jobs: Arc<Jobs>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     let mut polled = clock::now();

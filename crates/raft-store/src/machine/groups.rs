@@ -1,5 +1,6 @@
 //! PURE. Shared subscriptions as work queues: the view from which a leader decides what to move,
 //! and the move of deliveries from a member to the unplaced queue (decision 0017).
+//! From cluster version 8, a group lends its jobs instead, so start reading at `lending.rs`.
 //!
 //! The stored formats have no field for the key of a sticky group's job, so two other fields carry
 //! it: the Subscription Identifier in a group's queue ([`stored_affinity`]), and the publisher's

@@ -88,7 +88,7 @@ impl Lender {
             return Blame::None;
         };
         if !self.has_current_rules {
-            // The job was lent alone.
+            // Version 8 lends a suspect job alone.
             return Blame::Clear;
         }
         let history = &account.history;

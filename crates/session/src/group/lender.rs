@@ -170,13 +170,14 @@ impl Context<'_> {
 ///    reenter the queue: it keeps its position, so [`Self::lend`] offers it before newer jobs.
 /// 4. After three failures, a job is *suspect*. If it fails again as its member's only suspect job,
 ///    it backs off in [`Phase::Resting`] until a timer makes it ready.
-/// 5. If such a job has reached [`Policy::deliveries_max`] and is clearly the cause, it becomes
-///    [`Phase::Dead`] instead. The owner finds it with [`Self::dead`], publishes it to the
+/// 5. If such a job has reached [`Policy::deliveries_max`] and was its member's only job, or has
+///    also failed 20 times, it becomes [`Phase::Dead`] instead.
+///    The owner finds it with [`Self::dead`], publishes it to the
 ///    dead-letter topic, and removes it with [`Input::Buried`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lender {
     keeps_all: bool,
-    /// Whether the rules of cluster version 8 have ended.
+    /// Whether the rules of cluster version 9 apply, instead of those of version 8.
     pub(super) has_current_rules: bool,
     pub(super) groups: BTreeMap<Group, GroupState>,
     pub(super) accounts: BTreeMap<MemberId, Account>,

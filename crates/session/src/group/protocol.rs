@@ -132,7 +132,8 @@ pub enum Outcome {
     Unsent,
     /// It may have been sent, and will not be acknowledged.
     Failed,
-    /// This member may not receive it, or cannot, and was not sent it at QoS 2.
+    /// An access rule or the packet size prevents delivery to this member. A QoS 2 job that may have been
+    /// sent is never declined.
     Declined {
         /// How much longer it is kept if all members decline it.
         keep: Duration,

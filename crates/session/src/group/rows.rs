@@ -41,7 +41,7 @@ pub struct RowError(pub Row);
 pub struct Policy {
     /// Whether the group exists without members.
     pub is_kept: bool,
-    /// Set if the group has a dead-letter topic: a job is dead after this many failed deliveries.
+    /// Set if the group has a dead-letter topic: the fewest failed deliveries after which a job is dead.
     pub deliveries_max: Option<NonZeroU32>,
 }
 

@@ -50,6 +50,8 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
     };
     let mut tracked = TrackedMembers::new();
     loop {
+        // This step also runs on followers: from version 9, once every group has its queue in shard 0, the
+        // publishers of this node reach all matching groups with one command.
         if shard == ShardId::ZERO
             && replica.with_machine(|it| {
                 it.has(Feature::JobRules) && it.is_lending() && it.awaited().next().is_none()
@@ -91,8 +93,8 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
 }
 
 /// Returns the commands for the members whose grace has ended. A job returns if another member is connected,
-/// or if the job keeps failing and can become a dead letter. Otherwise the member keeps its jobs, and gets
-/// them again under their packet IDs.
+/// or if the member has resumed with the job and the group has a dead-letter topic. Otherwise the member
+/// keeps its jobs, and gets them again under their packet IDs.
 fn return_commands(
     cluster: &Cluster,
     replica: &Shard,
