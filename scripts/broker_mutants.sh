@@ -32,7 +32,7 @@ mkdir -p "$target/release/deps"
 if [ -d "$CARGO_TARGET_DIR/release/deps" ]; then
     cp -a --reflink=auto "$CARGO_TARGET_DIR"/release/{.fingerprint,build} "$target/release/"
     find "$CARGO_TARGET_DIR/release/deps" -type f \( -name 'lib*' -o -name '*.d' \) \
-        -regextype egrep ! -regex '.*/lib(codec|session|router|raft_store|node|benches|suites|testkit)-[^/]*' \
+        -regextype egrep ! -regex '.*/lib(codec|session|router|raft_store|liveness|node|benches|suites|testkit)-[^/]*' \
         -exec cp -a --reflink=auto -t "$target/release/deps" {} +
 fi
 (cd "$copy" && CARGO_TARGET_DIR="$target" scripts/cargo.sh build --release --locked -p node --bin holdfast)

@@ -107,6 +107,7 @@ impl<K: Ord + Clone> SubscriptionIndex<K> {
     }
 
     /// Returns how many subscriptions of `subscriber` match `topic`. O(matching filters).
+    #[doc(hidden)]
     pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
         let mut count = 0;
         self.trie.for_each_match(topic, |subscribers| {

@@ -57,7 +57,6 @@ mod shared;
 mod strategy;
 mod trie;
 
-pub use filter_index::{FilterIndex, Relation};
 pub use filter_sets::{covers, overlap};
 pub use index::SubscriptionIndex;
 pub use overlap::Match;
@@ -66,3 +65,9 @@ pub use route_table::RouteTable;
 pub use router::{Router, Subscription};
 pub use shared::{Members, SharedTable, choose};
 pub use strategy::{Affinity, Strategies, Strategy};
+
+/// Items for the other crates of this workspace. Like all hidden items, they may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::filter_index::{FilterIndex, Relation};
+}

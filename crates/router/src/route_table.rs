@@ -90,6 +90,7 @@ impl<T: Ord + Copy> RouteTable<T> {
 
     /// Like [`Self::route`], and returns the number of filters that match. The work of delivering a
     /// message grows with that number.
+    #[doc(hidden)]
     pub fn route_and_count(&self, topic: &TopicName, out: &mut Vec<T>) -> usize {
         out.clear();
         let mut filters = 0;

@@ -92,6 +92,7 @@ impl<K: Ord + Clone> Router<K> {
     }
 
     /// Returns how many subscriptions of `subscriber` match `topic`. O(matching filters).
+    #[doc(hidden)]
     pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
         self.index.count_matching(subscriber, topic)
     }

@@ -289,6 +289,7 @@ impl Sender {
     /// Returns the memory of the messages that a transient session has assigned, and that wait for
     /// capacity in the output. O(window).
     #[must_use]
+    #[doc(hidden)]
     pub fn unsent_bytes(&self) -> usize {
         if self.is_hosted {
             return 0;

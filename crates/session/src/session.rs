@@ -191,6 +191,7 @@ impl Session {
 
     /// Frees the message and the Subscription Identifiers of a delivery in flight. Only for a session
     /// that ends with its connection, and so never sends a message again.
+    #[doc(hidden)]
     pub fn unload_in_flight(&mut self, position: u64) {
         self.outbound.unload(position);
     }

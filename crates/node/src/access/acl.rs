@@ -8,7 +8,7 @@
 //!   every topic that the filter could stand for.
 //! - A subscription is granted only if one allow rule covers every topic that it can match, or with
 //!   `auth.acl_wide_subscriptions` any of them. Denied topics are filtered out on delivery.
-//! - Results are not cached per topic. A check searches an index ([`router::FilterIndex`]), which
+//! - Results are not cached per topic. A check searches an index (`FilterIndex`), which
 //!   connections share except for the filters with `%u` or `%c` and the rules from `auth.http`.
 
 mod audiences;

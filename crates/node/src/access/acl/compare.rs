@@ -4,7 +4,8 @@
 //! is checked for each intersection of a changed filter with at most one other filter.
 
 use codec::{Qos, TopicFilter, TopicName};
-use router::{Relation, overlap};
+use router::internal::Relation;
+use router::overlap;
 
 use super::Rights;
 use super::list::{Rule, RuleList};

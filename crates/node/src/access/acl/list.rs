@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use router::{FilterIndex, Relation, covers, overlap};
+use router::internal::{FilterIndex, Relation};
+use router::{covers, overlap};
 use sha2::{Digest as _, Sha256};
 
 use crate::config::{Actions, Permission, QosSet};
