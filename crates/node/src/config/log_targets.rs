@@ -35,6 +35,7 @@ const KEPT: &[(&str, &str)] = &[
     ("node::liveness::failure_detection", "node::members"),
     ("node::jobs::fences", "node::fences"),
     ("node::cluster::former_wills", "node::wills::former"),
+    ("node::cluster::proposal", "node::members"),
     ("node::cluster::health", "node::health"),
     ("node::liveness::heartbeat", "node::heartbeat"),
     ("node::liveness::incarnations", "node::members"),

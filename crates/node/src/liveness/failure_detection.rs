@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use liveness::{FailureDetector, POLL_INTERVAL, Reason};
+use liveness::{Failure, FailureDetector, POLL_INTERVAL, Reason};
 use raft_store::{Command, Incarnation, NodeId, ShardId};
 use tokio::time::timeout;
 use tonic::Status;
@@ -38,19 +39,28 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
         let leads =
             monitor.cluster.leads(ShardId::ZERO) && !monitor.membership.histories.is_excluded();
         let voters = leads.then(|| monitor.cluster.shards.voter_sets(ShardId::ZERO));
-        for failure in detector.poll(
+        let failures = detector.poll(
             &monitor.cluster.liveness,
             &replicas(&monitor.cluster),
             voters.as_deref(),
-        ) {
-            let why = match failure.reason {
-                Reason::MissedHeartbeat if !has_died(&monitor, failure.node).await => continue,
-                Reason::MissedHeartbeat | Reason::Silent => "silent",
-                Reason::Partitioned => "partitioned from the majority",
-            };
-            declare_down(&monitor.cluster, failure.node, failure.incarnation, why).await;
-        }
+        );
+        // All failures are handled at once, because a peer could recover while another one is probed.
+        join_all(
+            failures
+                .into_iter()
+                .map(|failure| handle(&monitor, failure)),
+        )
+        .await;
     }
+}
+
+async fn handle(monitor: &Monitor, failure: Failure) {
+    let why = match failure.reason {
+        Reason::MissedHeartbeat if !has_died(monitor, failure.node).await => return,
+        Reason::MissedHeartbeat | Reason::Silent => "silent",
+        Reason::Partitioned => "partitioned from the majority",
+    };
+    declare_down(&monitor.cluster, failure.node, failure.incarnation, why).await;
 }
 
 /// Returns whether a peer's host refuses connections from both this node and another one.

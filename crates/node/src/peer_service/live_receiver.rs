@@ -58,7 +58,7 @@ impl LiveReceiver {
     ) -> Result<(), Status> {
         let mut unacknowledged = 0_u64;
         let mut upto = 0_u64;
-        let mut has_news = false;
+        let mut must_acknowledge = false;
         let mut paused = self.local.registry.debts.paused.watch();
         paused.mark_changed();
         let (mut reported, mut overdue) = (BTreeSet::new(), Vec::new());
@@ -67,19 +67,19 @@ impl LiveReceiver {
                 biased;
                 () = self.local.ended.cancelled() => return Err(Status::unavailable(OVER)),
                 frame = frames.message() => frame?,
-                permit = acks.reserve(), if unacknowledged > 0 || has_news => {
+                permit = acks.reserve(), if unacknowledged > 0 || must_acknowledge => {
                     let permit = permit.map_err(|_gone| Status::cancelled("stream closed"))?;
                     permit.send(Ok(self.ack(upto, &paused.borrow(), &mut reported)));
                     unacknowledged = 0;
-                    has_news = false;
+                    must_acknowledge = false;
                     continue;
                 }
-                () = self.receipts.released(), if !has_news => {
-                    has_news = true;
+                () = self.receipts.released(), if !must_acknowledge => {
+                    must_acknowledge = true;
                     continue;
                 }
-                _ = paused.changed(), if !has_news => {
-                    has_news = true;
+                _ = paused.changed(), if !must_acknowledge => {
+                    must_acknowledge = true;
                     continue;
                 }
             };
@@ -97,7 +97,7 @@ impl LiveReceiver {
                     .await
                     .map_err(|_gone| Status::cancelled("stream closed"))?;
                 unacknowledged = 0;
-                has_news = false;
+                must_acknowledge = false;
             }
             if was_long {
                 // The peer has more publishers than pausing each of them can hold back.
