@@ -382,3 +382,24 @@ async fn waiting_retained_values_never_close_a_subscriber() {
             .await;
     }
 }
+
+#[tokio::test]
+async fn pipelined_subscribes_get_their_stored_copies_in_order() {
+    let name = "pipelined_subscribes_get_their_stored_copies_in_order";
+    let cluster = Cluster::start(name, options()).await;
+    let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
+    retain_all(&mut source, &["t/x".to_owned()]).await;
+    let session = ConnectOptions::persistent("hub", ProtocolVersion::V5);
+    let mut hub = connect(&cluster, 2, &session).await;
+    let wanted = [Qos::AtLeastOnce, Qos::AtMostOnce, Qos::AtLeastOnce];
+    for qos in wanted {
+        hub.send_subscribe("t/#", qos).await;
+    }
+    let mut received = Vec::new();
+    while received.len() < wanted.len() {
+        if let Packet::Publish(publish) = hub.recv().await.unwrap() {
+            received.push(publish.qos);
+        }
+    }
+    assert_eq!(received, wanted);
+}

@@ -130,9 +130,9 @@ struct DeferredCopy {
     /// The tag of the read.
     read: u64,
     copy: RetainedCopy,
-    /// The copy follows the session's deliveries below this position. `None` if it follows copies of an
-    /// earlier filter in its page, which have no positions yet.
-    after: Option<u64>,
+    /// The copy follows the session's deliveries below this position, which allows for the copies that
+    /// earlier filters in its page add to the queue.
+    after: u64,
 }
 
 impl Connection {
@@ -301,7 +301,8 @@ impl Connection {
     fn propose_page(&mut self, page: Page, queue_end: u64) {
         let (mut queued, mut at_most_once) = (Vec::new(), Vec::new());
         for part in page.parts {
-            let (read, after) = (part.read, queued.is_empty().then_some(queue_end));
+            let earlier_copies = u64::try_from(queued.len()).unwrap_or(u64::MAX);
+            let (read, after) = (part.read, queue_end.saturating_add(earlier_copies));
             for copy in self.advance_read(part) {
                 if !self.admit_copy(read, &copy) {
                     continue;
@@ -338,7 +339,8 @@ impl Connection {
             // A newer version may have been delivered live in the meantime.
             let topic = &copy.message.topic;
             if !self.retained.is_stale(read, topic, copy.version) {
-                self.send_copy(copy, after.unwrap_or(page_end))?;
+                // The shard may have dropped some of the earlier copies.
+                self.send_copy(copy, after.min(page_end))?;
             }
         }
         Ok(())
