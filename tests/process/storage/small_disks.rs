@@ -165,6 +165,14 @@ async fn wills_are_not_stored_once_their_reserve_is_spent() {
         .await;
 
     disks.fill(&cluster, 1, 30);
+    // The node may have found the disk short while it was being filled, with the reserve still intact.
+    wait_until("the node has seen the filled disk", IN_TIME, async || {
+        let samples = cluster.metrics(1).await;
+        samples.iter().any(|sample| {
+            sample.name == "holdfast_storage_free_bytes" && sample.value < f64::from(31 << 20)
+        })
+    })
+    .await;
     wait_until("the disk is found short", IN_TIME, async || {
         let label = ("resource", "disk");
         cluster.metric(1, "holdfast_overload_state", label).await > 0.5
