@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares Holdfast with its previous release, Mosquitto and NATS, and prints the table of docs/performance.md. Arguments are
+# Compares Holdfast with its previous release, RabbitMQ, Mosquitto and NATS, and prints the table of docs/performance.md. Arguments are
 # passed to `holdfast-bench` (--long, --only durable,live, --only fleet, --check, --help).
 # `--baseline` takes the commit of another release, the path of a binary, or `none`.
 # HOLDFAST_BIN selects a broker binary instead of building one.

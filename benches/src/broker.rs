@@ -1,5 +1,7 @@
 //! Starts the brokers under test, each on free ports and in its own directory.
 
+mod rabbitmq;
+
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -16,6 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::error::LoadError;
 use crate::process;
 use crate::scrape;
+pub use rabbitmq::RabbitMq;
 
 /// How long a broker may take to be ready.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -69,6 +72,8 @@ fn running() -> MutexGuard<'static, Vec<u32>> {
 #[derive(Debug)]
 pub struct Brokers {
     nodes: Vec<BrokerNode>,
+    /// The process through which Erlang nodes find each other.
+    port_mapper: Option<Child>,
 }
 
 #[derive(Debug)]
@@ -91,6 +96,13 @@ struct Ports {
 }
 
 impl Brokers {
+    fn new(nodes: Vec<BrokerNode>) -> Self {
+        Self {
+            nodes,
+            port_mapper: None,
+        }
+    }
+
     /// A Holdfast cluster of `count` nodes; ready when it returns.
     ///
     /// # Errors
@@ -129,7 +141,7 @@ impl Brokers {
                 ready: Some((own.admin, "/readyz")),
             });
         }
-        let brokers = Self { nodes };
+        let brokers = Self::new(nodes);
         brokers.wait_until_ready(dir)?;
         Ok(brokers)
     }
@@ -154,7 +166,7 @@ impl Brokers {
             admin: None,
             ready: None,
         }];
-        let brokers = Self { nodes };
+        let brokers = Self::new(nodes);
         brokers.wait_until_ready(dir)?;
         Ok(brokers)
     }
@@ -200,7 +212,7 @@ impl Brokers {
                 ready: Some((own.admin, "/healthz")),
             });
         }
-        let brokers = Self { nodes };
+        let brokers = Self::new(nodes);
         brokers.wait_until_ready(dir)?;
         Ok(brokers)
     }
@@ -273,11 +285,12 @@ impl Brokers {
     }
 
     pub(crate) fn kill_all(&mut self) {
-        for node in &mut self.nodes {
-            running().retain(|pid| *pid != node.child.id());
+        let nodes = self.nodes.iter_mut().map(|node| &mut node.child);
+        for child in nodes.chain(&mut self.port_mapper) {
+            running().retain(|pid| *pid != child.id());
             // It may be dead already: one of the runs kills.
-            let _killed = node.child.kill();
-            let _reaped = node.child.wait();
+            let _killed = child.kill();
+            let _reaped = child.wait();
         }
     }
 

@@ -1,6 +1,7 @@
 //! `make bench`: runs every workload against Holdfast, its previous release and the reference brokers in turn.
 
 mod contents;
+mod quorum;
 mod rates;
 mod shapes;
 pub mod stages;
@@ -56,6 +57,8 @@ pub struct SuitePlan {
 /// A part of the suite, with brokers of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Part {
+    /// Durable QoS 1 against RabbitMQ with quorum queues, if that is installed.
+    Quorum,
     /// Durable QoS 1 and 2, three nodes.
     Durable,
     /// Durable messages at fixed rates, against NATS.
@@ -115,9 +118,12 @@ impl Suite {
         let wanted = |part: &&Part| plan.only.is_empty() || plan.only.contains(part);
         for &part in Part::value_variants().iter().filter(wanted) {
             let (rounds, is_compared) = match part {
-                Part::Durable | Part::Rates | Part::Live | Part::Contents | Part::Shapes => {
-                    (plan.rounds, true)
-                }
+                Part::Quorum
+                | Part::Durable
+                | Part::Rates
+                | Part::Live
+                | Part::Contents
+                | Part::Shapes => (plan.rounds, true),
                 Part::Idle | Part::Failover => (1, true),
                 Part::Stages | Part::Sweep | Part::More => (1, false),
             };
@@ -143,6 +149,7 @@ impl Suite {
 
     fn round(&mut self, part: Part, bench: &Bench<'_>) -> Result<(), LoadError> {
         match part {
+            Part::Quorum => self.quorum(bench),
             Part::Durable => self.durable(bench),
             Part::Rates => self.rates(bench),
             Part::Live => self.live(bench),
@@ -354,6 +361,10 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
+    fn is_previous_release(&self) -> bool {
+        !self.earlier_runs.is_empty()
+    }
+
     fn holdfast(&self, nodes: u16) -> Result<Brokers, LoadError> {
         Brokers::holdfast(self.binary, &self.plan.dir.join("holdfast"), nodes)
     }

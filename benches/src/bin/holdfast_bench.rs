@@ -1,4 +1,4 @@
-//! `holdfast-bench`: runs the benchmark suite against Mosquitto and NATS.
+//! `holdfast-bench`: runs the benchmark suite against RabbitMQ, Mosquitto and NATS.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use serde::Serialize;
 /// The value of `--only` that selects every [`FleetRow`].
 const FLEET: &str = "fleet";
 
-/// Benchmark Holdfast against Mosquitto and NATS, and print the table of docs/performance.md.
+/// Benchmark Holdfast against RabbitMQ, Mosquitto and NATS, and print the table of docs/performance.md.
 #[derive(Debug, Parser)]
 #[command(name = "holdfast-bench")]
 struct Arguments {
