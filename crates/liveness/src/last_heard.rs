@@ -95,13 +95,14 @@ mod tests {
 
     #[test]
     fn silence_is_counted_in_ticks_and_ends_when_the_peer_is_heard() {
-        let peers = LastHeard::new(Duration::from_secs(60), Duration::default);
+        let mut peers = LastHeard::new(Duration::from_secs(60), Duration::default);
         let tick = Duration::from_millis(100);
         peers.tick(NodeId(2), tick);
         assert_eq!(peers.tick(NodeId(2), tick), 2 * tick);
         assert_eq!(peers.reachable_for(NodeId(2)), Duration::ZERO);
         peers.heard(NodeId(2));
         assert_eq!(peers.tick(NodeId(2), tick), tick);
-        assert!(peers.reachable_for(NodeId(2)) > Duration::ZERO);
+        peers.clock = || Duration::from_secs(1);
+        assert_eq!(peers.reachable_for(NodeId(2)), Duration::from_secs(1));
     }
 }
