@@ -75,6 +75,7 @@ impl Traffic {
 }
 
 #[tokio::test]
+#[ignore = "make test-upgrade"]
 async fn retained_values_stay_in_order_through_an_upgrade() {
     let name = "retained_values_stay_in_order_through_an_upgrade";
     let Some(binary) = PREVIOUS.binary(name) else {

@@ -202,7 +202,7 @@ mod tests {
         for length in partial {
             assert_eq!(parse(cut(length), "boot"), None, "{length}");
         }
-        for line in ["x 1 2 3 4", "0 1 2 3", "0 1 2 3 4 5", "0 1 2 3 -4", ""] {
+        for line in ["x 1 2 3 4", "0 1 2 3", "0 1 2 3 4 5 6", "0 1 2 3 -4", ""] {
             let damaged = format!("{HEAD}\nboot\n{line}\n");
             assert_eq!(parse(&damaged, "boot"), None, "{line}");
         }
