@@ -281,9 +281,16 @@ impl Sender {
     /// Returns the number and size of the live messages that wait in the sender.
     #[must_use]
     pub fn live_backlog(&self) -> (usize, usize) {
-        let (held, held_bytes) = self.order.as_ref().map_or((0, 0), |it| it.backlog());
+        let (held, held_bytes) = self.held_backlog();
         let (early, early_bytes) = self.replay.as_ref().map_or((0, 0), |it| it.backlog());
         (held + early, held_bytes.saturating_add(early_bytes))
+    }
+
+    /// Returns the part of [`Self::live_backlog`] that waits for older values of retained topics.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn held_backlog(&self) -> (usize, usize) {
+        self.order.as_ref().map_or((0, 0), |it| it.backlog())
     }
 
     /// Returns the memory of the messages that a transient session has assigned, and that wait for

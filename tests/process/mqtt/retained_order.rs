@@ -170,6 +170,44 @@ async fn a_retained_qos0_message_follows_a_queued_will_across_shards() {
 }
 
 #[tokio::test]
+async fn a_small_queue_limit_lets_no_value_overtake_an_older_one() {
+    let name = "a_small_queue_limit_lets_no_value_overtake_an_older_one";
+    let options = ClusterOptions {
+        nodes: 1,
+        limits: "queue_max_messages = 10",
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    for (prefix, options) in ["a", "b"].into_iter().zip(both_kinds("watcher")) {
+        let mut watcher = connect(&cluster, 1, &options.receive_maximum(1)).await;
+        watcher
+            .subscribe(&format!("{prefix}/#"), Qos::AtLeastOnce)
+            .await;
+        let topic = |number: usize| format!("{prefix}/{number}");
+        retained(&topic(0), "first", Qos::AtLeastOnce)
+            .publish(&mut source, 1)
+            .await;
+        let first = watcher.expect_publish().await;
+        retained(&topic(0), "old", Qos::AtLeastOnce)
+            .publish(&mut source, 1)
+            .await;
+        for number in 0..30 {
+            retained(&topic(number), "new", Qos::AtMostOnce)
+                .publish(&mut source, 0)
+                .await;
+            retained("barrier", "", Qos::AtLeastOnce)
+                .publish(&mut source, 1)
+                .await;
+        }
+        watcher.puback(first.id).await;
+        let received = texts(&take(&mut watcher, 31).await);
+        assert_eq!(received[0], "old");
+        assert_eq!(received[1..], ["new"; 30]);
+    }
+}
+
+#[tokio::test]
 async fn pipelined_values_at_every_qos_never_go_backward() {
     let name = "pipelined_values_at_every_qos_never_go_backward";
     let cluster = Cluster::start(name, options()).await;
@@ -337,14 +375,14 @@ async fn waiting_retained_values_never_close_a_subscriber() {
         let Some(Packet::Publish(first)) = reader.recv().await else {
             panic!("the backlog is missing");
         };
-        // The second message is queued, so all values wait: 12 MB on one topic, then 600 topics.
+        // The second message is queued, so all values wait: 12 MB on one topic, then 24 MB on 600 topics.
         let frames = (0..60).map(|frame| {
             (
                 "live/camera".to_owned(),
                 format!("{frame:<50000}").repeat(4),
             )
         });
-        let states = (0..600).map(|number| (format!("live/{number}"), "on".to_owned()));
+        let states = (0..600).map(|number| (format!("live/{number}"), "on".repeat(20_000)));
         let values: BTreeMap<_, _> = frames.clone().chain(states.clone()).collect();
         let mut bulk =
             Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient("camera", V5)).await;
@@ -366,7 +404,7 @@ async fn waiting_retained_values_never_close_a_subscriber() {
                     .await
                     .expect("a reading subscriber is not closed");
                 last.insert(publish.topic.as_ref().unwrap().to_string(), text(&publish));
-                if last.len() == 500 && !last.contains_key("live/backlog") {
+                if last.len() == 100 && !last.contains_key("live/backlog") {
                     let ack = codec::Ack::success(first.packet_id.unwrap());
                     reader.send(&Packet::Puback(ack)).await;
                 }

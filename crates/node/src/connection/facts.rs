@@ -22,9 +22,13 @@ use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::Mailbox;
 
-/// Held messages take at most this size, and this fraction of the connection's queue limits.
+/// The bounds of the messages that wait for older values of their retained topics. Beyond them, a subscriber
+/// can end on an older value, so a small queue limit must not lower them.
+const HELD_MESSAGES_MAX: usize = 32_768;
 const HELD_BYTES_MAX: usize = 16 << 20;
-const HELD_SHARE_DIVISOR: usize = 4;
+/// Early messages take at most this fraction of the connection's queue limits, which is well below the
+/// backlog at which publishers are delayed.
+const EARLY_SHARE_DIVISOR: usize = 8;
 /// The size of the live messages that may wait for retained ones.
 const EARLY_BYTES_MAX: usize = 4 << 20;
 /// The number of queued messages whose verdicts are read before yielding to other tasks.
@@ -64,19 +68,19 @@ impl ConnectionFacts<'_> {
 impl Facts for ConnectionFacts<'_> {
     fn bounds(&self) -> Bounds {
         let limits = self.mailbox.limits();
-        let messages = limits.messages_max / HELD_SHARE_DIVISOR;
-        let bytes = match self.broker.resources.pressure.budget.is_tight() {
-            true => 0,
-            false => HELD_BYTES_MAX.min(limits.bytes_max / HELD_SHARE_DIVISOR),
+        let early_messages = limits.messages_max / EARLY_SHARE_DIVISOR;
+        let (held_bytes, early_bytes) = if self.broker.resources.pressure.budget.is_tight() {
+            (0, 0)
+        } else {
+            (HELD_BYTES_MAX, limits.bytes_max / EARLY_SHARE_DIVISOR)
         };
         Bounds {
             sent_versions: Threshold::SentVersions.get(),
             compacted_messages: Threshold::HeldMessages.get(),
-            held: (messages, bytes),
-            // Well below the backlog at which publishers are delayed.
+            held: (HELD_MESSAGES_MAX, held_bytes),
             early: (
-                Threshold::EarlyMessages.get().min(messages / 2),
-                EARLY_BYTES_MAX.min(bytes / 2),
+                Threshold::EarlyMessages.get().min(early_messages),
+                EARLY_BYTES_MAX.min(early_bytes),
             ),
             early_stall: Duration::from_millis(Threshold::EarlyStallMs.get_u64()),
             lookahead_acks: Threshold::LookaheadAcks.get(),

@@ -36,6 +36,8 @@ pub(super) struct Inbox {
     unprocessed: Backlog,
     /// The total that the mailbox counts, including the session's queue and the sender.
     reported: Backlog,
+    /// The retained values in the sender that the mailbox counts apart from that total.
+    reported_held_values: Backlog,
 }
 
 impl Inbox {
@@ -187,12 +189,17 @@ impl Connection {
             }
             SessionStore::Hosted(_) => Backlog::default(),
         };
+        let (messages, bytes) = self.sender.held_backlog();
+        let held_values = Backlog { messages, bytes };
+        if mem::replace(&mut self.inbox.reported_held_values, held_values) != held_values {
+            self.mailbox.set_held_values(held_values);
+        }
         let (messages, bytes) = self.sender.live_backlog();
         let behind = self
             .inbox
             .unprocessed
             .plus(queued)
-            .plus(Backlog { messages, bytes });
+            .plus(Backlog { messages, bytes }.minus(held_values));
         if mem::replace(&mut self.inbox.reported, behind) != behind {
             self.mailbox.set_unsent(behind);
         }

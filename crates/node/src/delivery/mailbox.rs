@@ -102,6 +102,9 @@ struct Queue {
     live: Backlog,
     /// Live messages that the connection has taken but not sent.
     behind: Backlog,
+    /// QoS 0 messages that wait for older values of their retained topics. They wait for the cluster as
+    /// often as for the client, so they count toward the node's budget, but not toward the queue limits.
+    held_values: Backlog,
     flow: Flow,
     share: Share,
 }
@@ -113,7 +116,7 @@ impl Queue {
 
     /// Charges the queued messages to the node's budget.
     fn count(&mut self) {
-        let Backlog { messages, bytes } = self.waits();
+        let Backlog { messages, bytes } = self.waits().plus(self.held_values);
         self.share.set(cost(messages, bytes));
     }
 }
@@ -131,6 +134,7 @@ impl Mailbox {
                 mail: VecDeque::new(),
                 live: Backlog::default(),
                 behind: Backlog::default(),
+                held_values: Backlog::default(),
                 flow: Flow::default(),
                 share: Share::new(&pressure.budget),
             }),
@@ -324,6 +328,13 @@ impl Mailbox {
         release(released);
     }
 
+    /// Records the messages that wait for older values of their retained topics.
+    pub(crate) fn set_held_values(&self, held_values: Backlog) {
+        let mut queue = self.lock();
+        queue.held_values = held_values;
+        queue.count();
+    }
+
     /// Releases all delayed acknowledgements if the connection is stuck. Returns whether it must be
     /// checked again.
     pub(crate) fn check_progress(&self, now: Instant) -> bool {
@@ -351,6 +362,7 @@ impl Mailbox {
             let mut queue = self.lock();
             queue.live = Backlog::default();
             queue.behind = Backlog::default();
+            queue.held_values = Backlog::default();
             queue.count();
             queue.flow.abandon()
         };
@@ -364,13 +376,13 @@ impl Mailbox {
 
     /// Returns the live messages that have not been sent.
     pub(crate) fn unsent(&self) -> Backlog {
-        self.lock().waits()
+        let queue = self.lock();
+        queue.waits().plus(queue.held_values)
     }
 
     /// Returns the bytes queued and buffered for this connection.
     pub(crate) fn held_bytes(&self) -> usize {
-        let waits = self.lock().waits();
-        waits
+        self.unsent()
             .bytes
             .saturating_add(self.buffered.load(Ordering::Relaxed))
     }
