@@ -18,7 +18,7 @@ work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
 
-# See docs/decisions/0055-one-binary-however-it-is-built.md.
+# See docs/dev/decisions/0055-one-binary-however-it-is-built.md.
 link_statically() {
     local glibc libraries="$HOLDFAST_CACHE/${tools}static" resolver binary
     glibc="$(getconf GNU_LIBC_VERSION | cut -d ' ' -f 2)"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `test.sh [--full] GROUP...` runs the groups check, broker, upgrade, upgrade-all and deploy
-# (docs/TESTING.md), and ends with the time and results of each suite. `--full` adds the long variants.
+# (docs/dev/TESTING.md), and ends with the time and results of each suite. `--full` adds the long variants.
 # `test.sh only TEXT` runs the tests of `make test` and `make test-upgrade` whose names contain TEXT.
 # `test.sh swarm` and `test.sh cost` run random workloads, and report each round as it ends.
 set -euo pipefail

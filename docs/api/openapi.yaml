@@ -2280,7 +2280,7 @@ components:
           schema:
             $ref: '#/components/schemas/Problem'
   schemas:
-    # Generated from crates/node/src/api. Do not edit; see docs/recipes.md.
+    # Generated from crates/node/src/api. Do not edit; see docs/dev/recipes.md.
     Alert:
       description: A condition that needs an operator's attention.
       properties:

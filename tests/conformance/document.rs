@@ -1,4 +1,4 @@
-//! Checks that docs/CONFORMANCE.md matches the tests.
+//! Checks that docs/dev/CONFORMANCE.md matches the tests.
 
 use testkit::coverage::{LISTS, Shown, document, of_script, statements};
 use testkit::header::parse_version;
@@ -6,7 +6,7 @@ use testkit::header::parse_version;
 use crate::files::{File, root};
 use crate::registry::Test;
 
-const DOCUMENT: &str = "docs/CONFORMANCE.md";
+const DOCUMENT: &str = "docs/dev/CONFORMANCE.md";
 
 /// What all tests show.
 pub(crate) fn shown(files: &[std::sync::Arc<File>], tests: &[Test]) -> Vec<Shown> {

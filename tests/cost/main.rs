@@ -1,4 +1,4 @@
-//! Searches for requests that cost a node far more than its limits charge (docs/TESTING.md).
+//! Searches for requests that cost a node far more than its limits charge (docs/dev/TESTING.md).
 //!
 //! `draw` derives the sizes of a workload from a seed, and `run` runs it on a fresh node, first at a
 //! tenth of those sizes. `verdict` compares the two costs with the input and with each other.

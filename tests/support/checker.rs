@@ -12,7 +12,7 @@
 //!   session that is present next is the old one or one that the unanswered CONNECT began.
 //!
 //! If a history cannot show whether a packet was processed before a connection broke, the checker
-//! accepts every outcome that the standard allows. `docs/TESTING.md` lists these windows. Each file
+//! accepts every outcome that the standard allows. `docs/dev/TESTING.md` lists these windows. Each file
 //! implements the following rules:
 //!
 //! | file | rules |

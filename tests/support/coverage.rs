@@ -1,5 +1,5 @@
 //! Maps statements of the standard to tests. Reads the test headers, compares them with the lists
-//! in `tests/conformance/statements`, and generates `docs/CONFORMANCE.md`.
+//! in `tests/conformance/statements`, and generates `docs/dev/CONFORMANCE.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -213,7 +213,7 @@ fn tests_of<'a>(version: &str, id: &str, shown: &'a [Shown]) -> Vec<&'a Shown> {
     shown.iter().filter(shows).collect()
 }
 
-/// `docs/CONFORMANCE.md`.
+/// `docs/dev/CONFORMANCE.md`.
 #[must_use]
 pub fn document(lists: &[(&str, Vec<Statement>)], shown: &[Shown]) -> String {
     let mut out = String::from(

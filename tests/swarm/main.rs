@@ -1,4 +1,4 @@
-//! Many short rounds, each with a small workload of its own and up to two faults (docs/TESTING.md).
+//! Many short rounds, each with a small workload of its own and up to two faults (docs/dev/TESTING.md).
 //!
 //! `draw` derives a workload from a seed, and `round` runs it. `balance` and `drain` hold the two rules
 //! that end a round. A seed reproduces the choices, but not their timing.

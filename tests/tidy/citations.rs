@@ -5,8 +5,8 @@ use crate::repository::{Repository, place};
 
 /// What sections are cited of: how the citation begins, and the document.
 const CITED: [(&str, &str); 2] = [
-    ("DESIGN section", "docs/DESIGN.md"),
-    ("failover.md section", "docs/failover.md"),
+    ("DESIGN section", "docs/dev/DESIGN.md"),
+    ("failover.md section", "docs/dev/failover.md"),
 ];
 /// Documents that the sources must not lean on, since they are not here.
 const ELSEWHERE: [&str; 2] = ["OPERATIONS section", "FACTS section"];
@@ -81,8 +81,8 @@ fn numbers(rest: &str) -> Vec<&str> {
 mod tests {
     use super::*;
 
-    const DESIGN: (&str, &str) = ("docs/DESIGN.md", "## 1. Words\n## 12. More\n");
-    const FAILOVER: (&str, &str) = ("docs/failover.md", "## 9. Wills\n## 23. Tests\n");
+    const DESIGN: (&str, &str) = ("docs/dev/DESIGN.md", "## 1. Words\n## 12. More\n");
+    const FAILOVER: (&str, &str) = ("docs/dev/failover.md", "## 9. Wills\n## 23. Tests\n");
 
     #[test]
     fn a_section_that_is_not_there_is_found() {

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use crate::repository::Repository;
 
-const DIRECTORY: &str = "docs/decisions/";
-const INDEX: &str = "docs/decisions/README.md";
-const DEPENDENCIES: &str = "docs/decisions/0002-dependencies.md";
+const DIRECTORY: &str = "docs/dev/decisions/";
+const INDEX: &str = "docs/dev/decisions/README.md";
+const DEPENDENCIES: &str = "docs/dev/decisions/0002-dependencies.md";
 const SECTIONS: [&str; 4] = [
     "## Context",
     "## Decision",
@@ -126,13 +126,13 @@ mod tests {
     #[test]
     fn a_record_missing_from_the_index_is_found() {
         let found = check(&Repository::of(&[
-            ("docs/decisions/0001-a.md", &decision("0001")),
-            ("docs/decisions/0002-b.md", &decision("0002")),
+            ("docs/dev/decisions/0001-a.md", &decision("0001")),
+            ("docs/dev/decisions/0002-b.md", &decision("0002")),
             (INDEX, "- [0001](0001-a.md) T\n"),
         ]));
         assert_eq!(
             found,
-            ["docs/decisions/0002-b.md: not listed in docs/decisions/README.md"]
+            ["docs/dev/decisions/0002-b.md: not listed in docs/dev/decisions/README.md"]
         );
     }
 

@@ -1,5 +1,5 @@
 //! A file has at most 500 lines without tests and a specific name, and each source directory of a
-//! crate is described in the code map of docs/ARCHITECTURE.md.
+//! crate is described in the code map of docs/dev/ARCHITECTURE.md.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ const FORBIDDEN_NAMES: [&str; 8] = [
     "common.rs",
 ];
 /// Where the code map is.
-const MAP: &str = "docs/ARCHITECTURE.md";
+const MAP: &str = "docs/dev/ARCHITECTURE.md";
 
 pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let mut violations = Vec::new();

@@ -1,4 +1,4 @@
-//! The rules of docs/STYLE.md that a machine can check. Each rule is one file: what it forbids, and
+//! The rules of docs/dev/STYLE.md that a machine can check. Each rule is one file: what it forbids, and
 //! tests that show that it bites. The rules read the sources as text, so this builds in seconds.
 //!
 //! `UPDATE=1 cargo test -p testkit --test tidy` rewrites what is generated.

@@ -1,10 +1,10 @@
-//! docs/publish.md walks the path of one PUBLISH from function to function: each that it names as
+//! docs/dev/publish.md walks the path of one PUBLISH from function to function: each that it names as
 //! `crate/file.rs::function` exists in `crates/CRATE/src/FILE.rs`, outside of tests.
 
 use crate::repository::{Repository, place};
 use crate::rust::Source;
 
-const WALK: &str = "docs/publish.md";
+const WALK: &str = "docs/dev/publish.md";
 /// Fewer would be no walk.
 const STATIONS_MIN: usize = 15;
 

@@ -165,10 +165,10 @@ mod tests {
 
     #[test]
     fn directories_exist_through_their_files() {
-        let repository = Repository::of(&[("docs/decisions/0001-x.md", "")]);
+        let repository = Repository::of(&[("docs/dev/decisions/0001-x.md", "")]);
         assert!(repository.has("docs"));
-        assert!(repository.has("docs/decisions/"));
-        assert!(repository.has("docs/decisions/0001-x.md"));
+        assert!(repository.has("docs/dev/decisions/"));
+        assert!(repository.has("docs/dev/decisions/0001-x.md"));
         assert!(!repository.has("doc"));
     }
 

@@ -1,4 +1,4 @@
-//! The product and its documentation avoid the phrases of the table in docs/STYLE.md that have no
+//! The product and its documentation avoid the phrases of the table in docs/dev/STYLE.md that have no
 //! ordinary technical use.
 
 use crate::repository::{Repository, is_test_file, place};
@@ -24,7 +24,7 @@ const PHRASES: [(&str, &str); 16] = [
 ];
 const CHECKED: [&str; 5] = ["README.md", "crates/", "deploy/", "docs/", "proto/"];
 /// The table itself, and code of other projects.
-const EXEMPT: [&str; 2] = ["docs/STYLE.md", "crates/node/dashboard/vendor/"];
+const EXEMPT: [&str; 2] = ["docs/dev/STYLE.md", "crates/node/dashboard/vendor/"];
 
 fn violations(repository: &Repository) -> Vec<String> {
     let mut found = Vec::new();

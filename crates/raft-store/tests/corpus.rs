@@ -1,4 +1,4 @@
-//! Replays the fuzzing corpus; see docs/TESTING.md.
+//! Replays the fuzzing corpus; see docs/dev/TESTING.md.
 
 #![expect(
     clippy::expect_used,

@@ -1,5 +1,5 @@
 //! A node's memory stays within the configured limits whatever clients and peers do (G9), and slow
-//! consumers do not affect the others. See docs/ARCHITECTURE.md, "Bounds".
+//! consumers do not affect the others. See docs/dev/ARCHITECTURE.md, "Bounds".
 
 use std::collections::BTreeMap;
 use std::time::Duration;

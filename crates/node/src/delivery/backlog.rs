@@ -3,7 +3,7 @@
 //! A slow subscriber slows its publishers down instead of being disconnected. Above a high-water
 //! mark, each QoS 1 or 2 message is acknowledged to its publisher only when another message has
 //! been sent. A subscriber that makes almost no progress is *stuck*, and delays no publisher until
-//! it has caught up ([0023](../../../../docs/decisions/0023-slow-subscribers.md)).
+//! it has caught up ([0023](../../../../docs/dev/decisions/0023-slow-subscribers.md)).
 //!
 //! Invariants: no acknowledgement is delayed below the mark, or for a stuck or closed connection.
 //! Delayed acknowledgements are released in arrival order.

@@ -15,7 +15,7 @@ use crate::api::{
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/api/openapi.yaml");
 /// The rest of the document after this line is generated.
 const SCHEMAS_START: &str = "\n  schemas:\n";
-const NOTICE: &str = "    # Generated from crates/node/src/api. Do not edit; see docs/recipes.md.";
+const NOTICE: &str = "    # Generated from crates/node/src/api. Do not edit; see docs/dev/recipes.md.";
 
 fn request_type(operation: &str, schemas: &mut Schemas) -> Option<Value> {
     Some(match operation {
