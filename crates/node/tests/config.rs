@@ -171,8 +171,12 @@ fn a_check_names_each_unreadable_file_of_a_bridge_or_sink() {
 
 #[test]
 fn a_check_without_a_file_reports_that_none_was_checked() {
+    let certificates = output(&["tls", "check"]);
+    assert_eq!(certificates.status.code(), Some(0));
+    assert!(stdout(&certificates).starts_with("nothing checked: "));
     let output = output(&["config", "check"]);
-    let expected = "ok: a single node (no file was checked: specify one with --config)\n";
+    let expected = "nothing checked: no configuration file was read; specify one with --config. \
+                    The other settings describe a single node\n";
     assert_eq!(
         (output.status.code(), stdout(&output).as_str()),
         (Some(0), expected)

@@ -21,6 +21,10 @@ use crate::config::{self, Printed};
 use crate::server::{collector, peer_security};
 use crate::transport::TlsStore;
 
+/// What a check prints in place of "ok" if it has read no configuration file.
+pub(super) const NO_FILE_CHECKED: &str =
+    "nothing checked: no configuration file was read; specify one with --config";
+
 /// The file that `config init` writes. Every value that is not commented out is the default, except
 /// `auth.acl_default`.
 const EXAMPLE: &str = include_str!("example.toml");
@@ -112,12 +116,12 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             } else {
                 format!("node {} of {}", config.node.id, config.cluster.peers.len())
             };
-            let scope = if sources.has_file() {
-                ""
+            let verdict = if sources.has_file() {
+                format!("ok: {kind}")
             } else {
-                " (no file was checked: specify one with --config)"
+                format!("{NO_FILE_CHECKED}. The other settings describe {kind}")
             };
-            print_result(format, &Checked { ok: true }, &format!("ok: {kind}{scope}"));
+            print_result(format, &Checked { ok: true }, &verdict);
         }
         ConfigCommand::Reload { api } => {
             let reloaded = api.api()?.post("/api/v1/config/reload", &Empty {});

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::api::{ApiArguments, Document};
+use super::config::NO_FILE_CHECKED;
 use super::output::{OutputFormat, print_json, print_line, print_result, printable, table};
 use super::run::SourceArguments;
 use super::{CliError, Failure, example};
@@ -98,6 +99,9 @@ fn check(sources: &SourceArguments, format: OutputFormat) -> Result<(), CliError
     };
     match format {
         OutputFormat::Json => print_json(&report),
+        OutputFormat::Text if checked.is_empty() && !sources.has_file() => {
+            print_line(NO_FILE_CHECKED)
+        }
         OutputFormat::Text if checked.is_empty() => {
             print_line("ok: no certificates are configured")
         }
