@@ -11,7 +11,7 @@ const TABLE: &str = "crates/node/src/metrics/table.rs";
 const CAUSES: &str = "crates/node/src/metrics/causes.rs";
 const PROCESS: &str = "crates/node/src/metrics/process.rs";
 const PAGE: &str = "docs/operations/metrics.md";
-const BEGIN: &str = "<!-- generated from crates/node/src/metrics.rs by tests/tidy -->\n";
+const BEGIN: &str = "<!-- generated from crates/node/src/metrics/table.rs by tests/tidy -->\n";
 const END: &str = "<!-- end of generated -->\n";
 
 /// One metric.

@@ -98,7 +98,7 @@ declare_metrics! {
     HISTORY_CONFLICTS: Gauge = "holdfast_history_conflicts" [],
         "Peers whose cluster history differs from this node's.";
     BROKEN_LINKS: Gauge = "holdfast_broken_links" [],
-        "Links on which one running member cannot reach another, as seen by this node. Each \
+        "Links on which one running node cannot reach another, as seen by this node. Each \
          direction counts separately.";
     QUORUM_CRITICAL: Gauge = "holdfast_quorum_critical" [],
         "1 if a shard would lose its majority without this node, otherwise 0. Always 0 on a \
@@ -137,7 +137,7 @@ declare_metrics! {
          for up to 500 groups. A label has the first 256 bytes and a hash of a longer filter. All \
          nodes report the same value.";
     SHARED_GROUP_OLDEST_AGE_SECONDS: Gauge = "holdfast_shared_group_oldest_age_seconds" ["group"],
-        "Age of the oldest of those messages, at most the uptime of this node.";
+        "Age of the oldest message in the backlog of a group, at most the uptime of this node.";
     SHARED_JOBS_FAILING: Gauge = "holdfast_shared_jobs_failing" [],
         "Messages that keep ending the connections of a group's members unacknowledged, in groups \
          without a dead-letter topic, up to 1,000. All nodes report the same value.";
@@ -278,7 +278,7 @@ declare_metrics! {
     PEER_RTT_SECONDS: Gauge = "holdfast_peer_rtt_seconds" ["peer"],
         "Round-trip time of the last successful heartbeat to the peer, in seconds.";
     PEER_SENT_BYTES_TOTAL: Counter = "holdfast_peer_sent_bytes_total" ["peer"],
-        "Message bytes forwarded directly to the peer (the live plane), without going through \
+        "Message bytes forwarded directly to the peer, without going through \
          Raft.";
     PEER_DROPPED_MESSAGES_TOTAL: Counter = "holdfast_peer_dropped_messages_total" ["peer"],
         "QoS 0 messages dropped because the queue to the peer was full.";
@@ -286,7 +286,7 @@ declare_metrics! {
     CLUSTER_MEMBERS: Gauge = "holdfast_cluster_members" ["state"],
         "Cluster members as seen by this node, by state: voter, learner (joining) or leaving.";
     CLUSTER_VERSION: Gauge = "holdfast_cluster_version" [],
-        "Cluster version: the newest log format that every member is known to support. After it \
+        "Cluster version: the newest log format that every node is known to support. After it \
          increases, nodes cannot be rolled back to an older release.";
     MEMBER_REPLACEMENTS_TOTAL: Counter = "holdfast_member_replacements_total" [],
         "Nodes that restarted with an empty disk and were readmitted, counted by the leader of \
