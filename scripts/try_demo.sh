@@ -76,6 +76,9 @@ if timeout 3 bash -c "exec $subscribe_node_3 -C 1 -W 2" >"$work/third" 2>/dev/nu
     fail "duplicate message: $(cat "$work/third")"
 fi
 
+dashboard="$(grep -om 1 'http://127.0.0.1:[0-9]*' README.md)"
+curl --fail --silent --noproxy '*' --max-time 60 --output /dev/null "$dashboard" || fail "no dashboard at $dashboard"
+
 kill -INT -- "-$demo"
 is_stopped() { ! kill -0 "$demo" 2>/dev/null; }
 deadline=$((SECONDS + 30))
