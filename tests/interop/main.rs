@@ -16,6 +16,7 @@
 //! at the end.
 //!
 //! The module `examples` tests the programs of docs/clients.md, with a scenario of its own.
+//! The module `tutorials` runs the code blocks of the manual's tutorials.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -31,6 +32,7 @@ mod mosquitto_bridge;
 mod mosquitto_client;
 mod rumqttc_client;
 mod rumqttc_peer;
+mod tutorials;
 
 use testkit::{Cluster, ClusterOptions, skip};
 use tokio::process::Command;

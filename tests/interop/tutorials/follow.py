@@ -1,0 +1,172 @@
+"""Follows the tutorials as a reader would, and fails if a code block fails or is never run.
+
+Usage: follow.py BINARY PORT...
+
+Requires 20 free ports, and a Python with paho-mqtt 2.
+"""
+
+import shutil
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from machines import DOCUMENTED_PORTS, Machine
+from pages import Page
+
+MACHINES = ("laptop", "holdfast-1", "holdfast-2", "holdfast-3")
+CLUSTER = Page("operations/first-cluster.md")
+USERS = Page("operations/users.md")
+WORKERS = Page("workers.md")
+TLS = Page("operations/tls.md")
+BACKUP = Page("operations/backup.md")
+BACKUPS_KEPT = 14
+# The default addresses, spelled out so that they are relocated too.
+DEFAULT_ADDRESSES = """export HOLDFAST_URL=http://127.0.0.1:8080 HOLDFAST_MQTT_URL=mqtt://127.0.0.1:1883 \
+    HOLDFAST_ADMIN__BIND=127.0.0.1:8080"""
+DEFAULT_LISTENER = "export HOLDFAST_LISTENER__0__BIND=127.0.0.1:1883"
+
+
+def wait_until_ready(hosts: list[Machine]) -> None:
+    for host in hosts:
+        host.retry("holdfast healthcheck --url https://localhost:8080 --ca-file /etc/holdfast/ca.pem")
+
+
+def first_cluster(laptop: Machine, hosts: list[Machine]) -> None:
+    laptop.enter("cluster")
+    [prepare] = CLUSTER["1. On your machine"]
+    laptop.execute(laptop.use(prepare))
+    for host in hosts:
+        name = host.root.name
+        shutil.copytree(laptop.directory / name, host.directory / name)
+        configuration = host.directory / name / "holdfast.toml"
+        configuration.write_text(host.relocate(configuration.read_text()))
+        host.follow(*CLUSTER["2. On each host, as root"])
+    wait_until_ready(hosts)
+    hosts[0].follow(*CLUSTER["3. On one host, as root"], *CLUSTER["4. Send a message"])
+    token = hosts[0].follow(*CLUSTER["5. Open the dashboard"]).strip()
+    assert (laptop.directory / "admin-tokens").read_text().split()[1] == token
+
+
+def users(host: Machine) -> None:
+    for blocks in USERS.sections.values():
+        host.follow(*blocks)
+    assert "bob" not in host.run("holdfast users list")
+    host.run("grep meter-19 secrets.tsv | cut -f 2 >meter.password")
+    publish = "holdfast publish -q 1 -m 1 --url mqtts://localhost:8883 --user meter-19 --password-file meter.password"
+    host.run(f"{publish} meters/meter-19/power")
+    host.fails(f"{publish} meters/meter-18/power")
+
+
+def write_worker(machine: Machine) -> None:
+    install, program = WORKERS["4. Write a worker"]
+    machine.follow(install)
+    (machine.directory / "worker.py").write_text(machine.relocate(machine.use(program)))
+
+
+def workers(laptop: Machine, host: Machine) -> None:
+    laptop.enter("workers")
+    laptop.run(DEFAULT_LISTENER)
+    laptop.follow(*WORKERS["1. Start a node"], *WORKERS["2. Declare the groups"], *WORKERS["3. Publish jobs"])
+    write_worker(laptop)
+    laptop.follow(*WORKERS["5. Start two workers"], *WORKERS["6. Publish a job that fails"])
+    laptop.follow(*WORKERS["7. Stop the workers and the node"])
+
+    host.follow(*WORKERS["2. Declare the groups"])
+    write_worker(host)
+    host.follow(*WORKERS["On a secure cluster"])
+
+
+def tls(laptop: Machine, hosts: list[Machine]) -> None:
+    def publish(device: str) -> str:
+        files = f"--cafile /etc/holdfast/ca.pem --cert {device}.pem --key {device}.key"
+        return f"mosquitto_pub {files} -h localhost -p 8884 -q 1 -t home/{device}/state -m on -r"
+
+    laptop.enter("tls")
+    laptop.run("unset HOLDFAST_LISTENER__0__BIND")
+    laptop.follow(*TLS["Quick start"], *TLS["Client certificates"])
+    add_listener, replace_crl = TLS["Production"]
+    for host in hosts:
+        laptop.copy_to(host, "ca.pem", "crl.pem", "device-1.pem", "device-1.key", "device-2.pem", "device-2.key")
+        host.follow(add_listener)
+        host.retry(publish("device-1"))
+
+    revoke, rejected, read_log, accepted = TLS["Certificate revocation"]
+    laptop.follow(revoke)
+    laptop.fails(laptop.use(rejected))
+    assert "revoked" in laptop.retry(laptop.use(read_log))
+    laptop.follow(accepted)
+    for host in hosts:
+        laptop.copy_to(host, "crl.pem")
+        host.follow(replace_crl)
+        host.retry(publish("device-2"))
+        host.fails(publish("device-1"))
+    hosts[0].retry("holdfast retained list | grep home/device-2/state")
+
+
+def back_up(host: Machine) -> None:
+    host.follow(*BACKUP["Create a backup"], *BACKUP["Schedule backups"])
+    directory = host.root / "var/backups/holdfast"
+    [first] = directory.iterdir()
+    old = [directory / f"holdfast-200001{day + 1:02}T030000Z.tar.zst" for day in range(BACKUPS_KEPT)]
+    for file in old:
+        file.touch()
+    host.retry(f'[ "holdfast-$(date -u +%Y%m%dT%H%M%SZ).tar.zst" != {first.name} ]')
+    host.follow(BACKUP["Schedule backups"][-1])
+    assert sorted(directory.iterdir())[:-1] == [*old[2:], first], "only the two oldest backups are deleted"
+    host.follow(*BACKUP["Standard output and input"], *BACKUP["The admin API"])
+
+
+def restore(laptop: Machine, hosts: list[Machine]) -> None:
+    first, *others = hosts
+    first.run("holdfast users remove alice")
+    verify, stop, restore_first, start, check = BACKUP["Restore"]
+    first.follow(verify)
+    for host in hosts:
+        host.follow(stop)
+    first.follow(restore_first)
+    for host in others:
+        host.follow(start)
+    first.retry("holdfast status | grep '1 node can fail'")
+    wait_until_ready(hosts)
+    assert "alice" in first.follow(check)
+    others[-1].retry("holdfast retained list | grep home/alice/door")
+
+    laptop.enter("restore")
+    laptop.run(DEFAULT_LISTENER)
+    first.copy_to(laptop, "backup.tar.zst")
+    assert "home/alice/door" in laptop.follow(*BACKUP["Test a backup"])
+
+
+def follow_all(laptop: Machine, hosts: list[Machine]) -> None:
+    laptop.run(DEFAULT_ADDRESSES)
+    first_cluster(laptop, hosts)
+    users(hosts[0])
+    workers(laptop, hosts[0])
+    tls(laptop, hosts)
+    back_up(hosts[0])
+    restore(laptop, hosts)
+    unused = [place for page in (CLUSTER, USERS, WORKERS, TLS, BACKUP) for place in page.unused()]
+    assert not unused, f"add these blocks to {__file__}: {unused}"
+
+
+def main() -> None:
+    if len(sys.argv) != 2 + len(MACHINES) * len(DOCUMENTED_PORTS):
+        sys.exit(__doc__)
+    binary, ports = Path(sys.argv[1]).resolve(), iter(sys.argv[2:])
+    network = {name: {port: next(ports) for port in DOCUMENTED_PORTS} for name in MACHINES}
+    with TemporaryDirectory(prefix="holdfast-tutorials-", ignore_cleanup_errors=True) as root, ExitStack() as stack:
+        machines = []
+        for name in MACHINES:
+            machines.append(Machine(Path(root, name), binary, network))
+            stack.callback(machines[-1].close)
+        try:
+            follow_all(machines[0], machines[1:])
+        except BaseException:
+            for machine in machines:
+                machine.print_logs()
+            raise
+
+
+if __name__ == "__main__":
+    main()
