@@ -16,7 +16,8 @@
 #   make bench BENCH="--only fleet"   measure large fleets and backlogs, for docs/operations/sizing.md
 #   make chaos               inject faults into the running Compose cluster (CHAOS_SECONDS=180; CHAOS: extra flags)
 #   make reliability         inject faults into a temporary cluster, for docs/reliability.md (RELIABILITY_SECONDS=900)
-#   make lint                run the linters of CI, including `make deny`
+#   make docs                build the manual as a searchable site in target/site/, and check its links
+#   make lint                run the linters of CI, including `make docs` and `make deny`
 #   make deny                check dependencies: licenses, sources, duplicates and, if online, security advisories
 #   make fmt                 format all code
 
@@ -35,7 +36,7 @@ DEMO ?=
 BENCH ?=
 CHAOS ?=
 
-.PHONY: package bench chaos reliability run dev check test test-upgrade swarm cost test-deploy test-full release-check fuzz lint deny fmt
+.PHONY: package bench chaos reliability run dev check test test-upgrade swarm cost test-deploy test-full release-check fuzz docs lint deny fmt
 .DEFAULT_GOAL := run
 
 run:
@@ -108,6 +109,10 @@ chaos:
 reliability:
 	@scripts/setup.sh run
 	@scripts/reliability.sh $(CHAOS)
+
+docs:
+	@scripts/setup.sh docs
+	@scripts/docs.sh
 
 lint:
 	@scripts/setup.sh lint

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Checks the format and lints of the Rust code, the dashboard and the scripts, and audits the dependencies.
+# Builds the manual to check its links.
 # Warnings are errors. Clippy uses the release profile, like every other build (see Cargo.toml).
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,6 +15,7 @@ cargo fmt --all --check
 biome="$(scripts/setup/biome.sh)"
 "$biome" ci --error-on-warnings
 scripts/lint_scripts.sh
+scripts/docs.sh
 # Cargo applies this setting only to the workspace's crates, so the dependencies are not recompiled.
 # The revision does not affect any lint.
 CARGO_INCREMENTAL=1 HOLDFAST_REVISION=development \

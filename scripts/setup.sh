@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs what a make target needs: `setup.sh check|run|lint|test|upgrade|deploy|bench|arm64`. Uses apt (and
+# Installs what a make target needs: `setup.sh check|run|docs|lint|test|upgrade|deploy|bench|arm64`. Uses apt (and
 # sudo, unless root); on other systems it lists what to install. Does nothing when nothing is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -48,6 +48,8 @@ if [ "$purpose" = check ]; then
     need "a C compiler" gcc has gcc
     need "the headers of the C library" libc6-dev compiles_c
     need "Python 3, for the test runner" python3 has python3
+elif [ "$purpose" = docs ]; then
+    need "Python 3 with venv, to install MkDocs" python3-venv has_venv
 else
     need "a C++20 compiler (g++ 11 or newer), for RocksDB" g++ compiles_cpp20
     need "libclang, for RocksDB's bindings" libclang-dev has_libclang
@@ -56,7 +58,7 @@ else
     need "mosquitto_pub and mosquitto_sub, to try the broker" mosquitto-clients has mosquitto_sub
 fi
 if [ "$purpose" = lint ]; then
-    need "Python 3 with venv, to install cargo-deny, Ruff and mypy" python3-venv has_venv
+    need "Python 3 with venv, to install cargo-deny, Ruff, mypy and MkDocs" python3-venv has_venv
     need "ShellCheck" shellcheck has shellcheck
     need "Node.js, to run Biome" nodejs has node
     need "npm, to install Biome" npm has npm
@@ -141,6 +143,9 @@ if [ "${#missing_packages[@]}" -gt 0 ]; then
         fi
     done
 fi
+
+# The manual needs no Rust.
+[ "$purpose" != docs ] || exit 0
 
 # Prints the highest version number.
 newest() { printf '%s\n' "$@" | sort -V | tail -n 1; }
