@@ -141,7 +141,7 @@ pub(super) async fn connected(
         measured.report("Time until all are delivered", delivered_s, Unit::Seconds);
     }
     broadcast
-        .finish(&cluster, Target::Aim(PAUSE_MAX_S), Target::None, measured)
+        .finish(&cluster, Target::Must(PAUSE_MAX_S), Target::None, measured)
         .await?;
     join_all(clients.into_iter().map(Client::disconnect))
         .await

@@ -14,7 +14,9 @@ pub(crate) enum Threshold {
     /// Local recipients from which a message goes through the fan-out queue. Fewer tasks fit in a
     /// worker's own queue, and delay the others only briefly.
     BroadcastRecipients,
-    /// Recipients that the fan-out queue serves before other tasks have a turn.
+    /// Recipients that the fan-out queue serves before other tasks have a turn. Tokio resumes a task that
+    /// has yielded after 61 others, and each recipient runs about three times. With more, the run queue
+    /// overflows, and unrelated tasks wait until the broadcast has ended.
     TurnRecipients,
     /// Consecutive messages that a recipient gets together, and so writes with one call.
     PassMessages,
@@ -55,7 +57,7 @@ pub(crate) enum Threshold {
 /// The name and default of each threshold.
 const TABLE: [(Threshold, &str, usize); 19] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
-    (Threshold::TurnRecipients, "turn_recipients", 64),
+    (Threshold::TurnRecipients, "turn_recipients", 16),
     (Threshold::PassMessages, "pass_messages", 32),
     (Threshold::PublisherWork, "publisher_work", 1 << 18),
     (Threshold::FanOutBytes, "fan_out_bytes", 32 << 20),
