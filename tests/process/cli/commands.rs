@@ -183,6 +183,19 @@ async fn a_node_says_whether_it_may_be_stopped() {
     .await;
 }
 
+#[tokio::test]
+async fn subscribe_prints_jobs_that_arrive_before_the_suback() {
+    let name = "subscribe_prints_jobs_that_arrive_before_the_suback";
+    let cluster = Cluster::start(name, options()).await;
+    let (url, group) = (format!("mqtt://{}", cluster.mqtt(1)), "$share/g/jobs");
+    ask(cluster.admin(1), &["groups", "declare", group]).await;
+    for job in ["one", "two", "three"] {
+        run(&["publish", "jobs", "-q", "1", "-m", job, "--url", &url]).await;
+    }
+    let ran = run(&["subscribe", group, "-q", "1", "--count", "3", "--url", &url]).await;
+    assert_eq!(ran.out, "jobs one\njobs two\njobs three\n", "{}", ran.error);
+}
+
 /// Also as the smoke test of an installation: one node, with the handshake of each QoS.
 #[tokio::test]
 async fn publish_and_subscribe_are_a_client_of_every_qos() {

@@ -1,6 +1,6 @@
 //! A minimal MQTT 5.0 client for the commands that connect to a listener.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -70,6 +70,8 @@ pub(super) struct Client {
     pub(super) connack: Connack,
     /// Packet IDs of QoS 2 messages that await PUBREL, used to suppress duplicates.
     unreleased: BTreeSet<PacketId>,
+    /// Messages that arrived before the SUBACK, such as the backlog of a shared subscription.
+    early: VecDeque<Packet>,
 }
 
 impl Client {
@@ -87,6 +89,7 @@ impl Client {
             url,
             connack: Connack::default(),
             unreleased: BTreeSet::new(),
+            early: VecDeque::new(),
         };
         let connect = connect_packet(arguments)?;
         client.send(&Packet::Connect(Box::new(connect))).await?;
@@ -122,6 +125,9 @@ impl Client {
 
     /// Returns the next packet, without a timeout. Cancel-safe.
     async fn next(&mut self) -> Result<Packet, CliError> {
+        if let Some(packet) = self.early.pop_front() {
+            return Ok(packet);
+        }
         loop {
             let decoded = self.decoder.decode(&mut self.input);
             let decoded = decoded.map_err(Failure::MalformedPacket)?;
@@ -203,7 +209,13 @@ impl Client {
             }],
         });
         self.send(&subscribe).await?;
-        let response = self.receive().await?;
+        let mut early = VecDeque::new();
+        let mut response = self.receive().await?;
+        while matches!(response, Packet::Publish(_)) {
+            early.push_back(response);
+            response = self.receive().await?;
+        }
+        self.early = early;
         let Packet::Suback(suback) = response else {
             return Err(unexpected(&response));
         };
