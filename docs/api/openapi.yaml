@@ -522,6 +522,38 @@ paths:
           $ref: '#/components/responses/Unavailable'
         '504':
           $ref: '#/components/responses/TimedOut'
+  /api/v1/cluster/history:
+    get:
+      operationId: getClusterHistory
+      tags: [cluster]
+      summary: Get the cluster's recent traffic, latency, connections and queued messages
+      description: |-
+        The samples include the past of nodes that have since failed. Nodes keep the samples in memory, and a node that starts copies them from a peer.
+        Requires the `viewer` role.
+      parameters:
+        - name: range
+          in: query
+          description: The default, `15m`, has a sample every 5 seconds, and `24h` has one every minute.
+          schema:
+            type: string
+            enum: [15m, 24h]
+      responses:
+        '200':
+          description: The samples, oldest first.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ClusterHistory'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
   /api/v1/nodes/{id}/history:
     get:
       operationId: getNodeHistory
@@ -1392,6 +1424,68 @@ paths:
           $ref: '#/components/responses/Unauthorized'
         '403':
           $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/queues:
+    get:
+      operationId: listBacklogs
+      tags: [sessions]
+      summary: List the backlogs of sinks and bridges, and the largest ones of offline clients
+      description: |-
+        The request reads every session. `GET /groups` has the backlogs of groups.
+        Requires the `viewer` role.
+      parameters:
+        - name: limit
+          in: query
+          description: The maximum length of `offline`; 10 by default.
+          schema:
+            type: integer
+            minimum: 1
+            maximum: 1000
+      responses:
+        '200':
+          description: Each list starts with its largest backlog.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Backlogs'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+        '504':
+          $ref: '#/components/responses/TimedOut'
+  /api/v1/queues/{id}:
+    get:
+      operationId: getBacklog
+      tags: [sessions]
+      summary: Get the backlog of a persistent session, sink or bridge
+      description: |-
+        The client ID of a sink is `$sink/NAME`, and that of a bridge is `$bridge/NAME/out`.
+        Requires the `viewer` role.
+      parameters:
+        - $ref: '#/components/parameters/client_id'
+      responses:
+        '200':
+          description: The backlog.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Backlog'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
         '503':
           $ref: '#/components/responses/Unavailable'
         '504':
@@ -2361,6 +2455,54 @@ components:
       - alerts
       - incomplete
       type: object
+    Backlog:
+      description: The messages that are stored for one session.
+      properties:
+        client_id:
+          type: string
+        enqueued:
+          description: A counter that grows by one with each message that enters the queue.
+          type: integer
+        expires_in_s:
+          description: Null if the client is connected or the session never expires.
+          type:
+          - integer
+          - 'null'
+        messages:
+          description: The messages that are queued or in flight.
+          type: integer
+        oldest_age_s:
+          description: The age of the oldest message, at most the uptime of the responding node.
+          type:
+          - integer
+          - 'null'
+        queued_bytes:
+          type: integer
+      required:
+      - client_id
+      - enqueued
+      - expires_in_s
+      - messages
+      - oldest_age_s
+      - queued_bytes
+      type: object
+    Backlogs:
+      description: The response to `GET /queues`. Each list starts with its largest backlog.
+      properties:
+        connectors:
+          description: The sessions of up to 1,000 sinks and bridges.
+          items:
+            $ref: '#/components/schemas/Backlog'
+          type: array
+        offline:
+          description: The offline clients that have messages, without internal sessions.
+          items:
+            $ref: '#/components/schemas/Backlog'
+          type: array
+      required:
+      - connectors
+      - offline
+      type: object
     BackupConfirmed:
       description: The response to `POST /backup/confirm`.
       properties:
@@ -2809,6 +2951,12 @@ components:
           items:
             type: integer
           type: array
+        internal_sessions:
+          description: How many of `sessions` are the broker's own, such as those of groups, sinks and bridges. At most 10,000 are counted. Absent in earlier releases.
+          type: integer
+        internal_sessions_disconnected:
+          description: How many of `internal_sessions` have no connection.
+          type: integer
         name:
           type: string
         nodes:
@@ -2850,6 +2998,65 @@ components:
       - sessions_disconnected
       - shards
       - stored_subscriptions
+      type: object
+    ClusterHistory:
+      description: The response to `GET /cluster/history`.
+      properties:
+        every_s:
+          description: The usual interval between two samples.
+          type: integer
+        samples:
+          description: Oldest first.
+          items:
+            $ref: '#/components/schemas/ClusterSample'
+          type: array
+      required:
+      - every_s
+      - samples
+      type: object
+    ClusterSample:
+      description: One interval, summed over the nodes that responded at that time.
+      properties:
+        ack_p50_us:
+          description: The estimated median time to acknowledge a PUBLISH; null if there was none.
+          type:
+          - integer
+          - 'null'
+        ack_p99_us:
+          description: The estimated 99th percentile of that time.
+          type:
+          - integer
+          - 'null'
+        at_ms:
+          description: The end of the interval, in milliseconds since 1970.
+          type: integer
+        connections:
+          description: The connected clients at the end of the interval.
+          type: integer
+        dropped:
+          description: The messages dropped during the interval.
+          type: integer
+        interval_ms:
+          type: integer
+        queued:
+          description: The messages in all stored queues at the end of the interval, without those in flight.
+          type: integer
+        received:
+          description: The messages received during the interval.
+          type: integer
+        sent:
+          description: The messages sent to clients during the interval, without those for sinks and bridges.
+          type: integer
+      required:
+      - ack_p50_us
+      - ack_p99_us
+      - at_ms
+      - connections
+      - dropped
+      - interval_ms
+      - queued
+      - received
+      - sent
       type: object
     ClusterVersion:
       description: The cluster version, which determines the log format and the available features. After it is raised, nodes cannot be rolled back to an earlier release.
@@ -3325,6 +3532,9 @@ components:
           - $ref: '#/components/schemas/GroupLimits'
           - type: 'null'
           description: The limits of the group's queue. Null unless it is declared.
+        enqueued:
+          description: A counter that grows by one with each message that enters the queue. Absent in earlier releases.
+          type: integer
         filter:
           description: The whole filter, `$share/NAME/FILTER`.
           type: string
@@ -3493,6 +3703,29 @@ components:
           - 'null'
       required:
       - node
+      type: object
+    Listener:
+      additionalProperties: true
+      description: An MQTT listener of one node.
+      properties:
+        bind:
+          description: The configured address or socket path.
+          type: string
+        connections:
+          type: integer
+        kind:
+          description: The transport, such as `mqtt` or `wss`.
+          type: string
+        max_connections:
+          type: integer
+        name:
+          type: string
+      required:
+      - bind
+      - connections
+      - kind
+      - max_connections
+      - name
       type: object
     LogLevel:
       description: The response to `PUT /log/level`.
@@ -4030,6 +4263,11 @@ components:
           description: The node's links to its peers. Absent in earlier releases.
           items:
             $ref: '#/components/schemas/Link'
+          type: array
+        listeners:
+          description: The node's MQTT listeners. Absent in earlier releases.
+          items:
+            $ref: '#/components/schemas/Listener'
           type: array
         losses:
           description: The clients that lost the most messages, among those with a loss in the last five minutes. Absent in earlier releases.

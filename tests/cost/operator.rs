@@ -16,10 +16,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(32);
 const CONCURRENT_REQUESTS: usize = 8;
 const USERS_PER_REQUEST: usize = 500;
 /// The lists that an operator or the dashboard reads.
-const LISTS: [&str; 10] = [
+const LISTS: [&str; 11] = [
     "clients",
     "subscriptions",
     "groups",
+    "queues",
     "retained",
     "topics",
     "top",

@@ -3,6 +3,7 @@
 mod api;
 mod audit;
 mod dashboard;
+mod dashboard_queries;
 mod durations;
 mod incidents;
 mod log_output;

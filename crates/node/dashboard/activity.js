@@ -1,6 +1,5 @@
 // The Activity view: who is flooding, and who is slow.
 
-import { Groups } from "./groups.js";
 import {
   bytes,
   ClientLink,
@@ -9,7 +8,8 @@ import {
   ErrorMessage,
   html,
   Incomplete,
-  Table,
+  ownerOf,
+  Section,
   useParameter,
   usePolled,
 } from "./parts.js";
@@ -26,18 +26,12 @@ export function rateCells(rate) {
   return [isLow ? messages.toFixed(1) : count(rate.messages_per_s), bytes(rate.bytes_per_s)];
 }
 
-function Section({ label, ...table }) {
-  return html`<h2>${label}</h2>
-    <${Table} label=${label} ...${table} />`;
-}
-
 function Rates({ label, clients, empty }) {
   const head = ["Client ID", "Messages/s", "Bytes/s", "User", "Address", "Node"];
   const rows = clients.map((client) => [
     html`<${ClientLink} id=${client.client_id} />`,
     ...rateCells(client.rate),
-    client.user,
-    client.address,
+    ...(ownerOf(client.client_id) ? ["", ""] : [client.user, client.address]),
     client.node,
   ]);
   return html`<${Section} label=${label} head=${head} rows=${rows} empty=${empty} />`;
@@ -51,8 +45,8 @@ function Consumers({ consumers }) {
     bytes(consumer.queued_bytes),
     count(consumer.in_flight),
     duration(consumer.oldest_age_s),
-    consumer.is_persistent ? "persistent" : "clean",
-    consumer.node ?? html`<span class="muted">offline</span>`,
+    consumer.is_persistent ? "persistent" : "transient",
+    consumer.node ?? (!ownerOf(consumer.client_id) && html`<span class="muted">offline</span>`),
   ]);
   return html`<${Section} label="Backlogs" head=${head} rows=${rows} empty="No client is behind." />`;
 }
@@ -63,7 +57,7 @@ function TopicRates({ topics }) {
   return html`<${Section} label="Topics" head=${head} rows=${rows} empty="No topic is active." />`;
 }
 
-export function Activity({ role }) {
+export function Activity() {
   const [order, setOrder] = useParameter("sort", "messages");
   const polled = usePolled(`top?sort=${encodeURIComponent(order)}`);
   const top = polled.data ?? polled.previous;
@@ -83,6 +77,5 @@ export function Activity({ role }) {
       </label>
     </div>
     <${ErrorMessage} error=${polled.error} />
-    ${tables}
-    <${Groups} role=${role} />`;
+    ${tables}`;
 }

@@ -11,6 +11,7 @@ import {
   html,
   PAGE_SIZE,
   Pager,
+  Properties,
   plural,
   shortened,
   Table,
@@ -56,10 +57,11 @@ export function Clients({ isCurrent }) {
   const [text, setText] = useParameter("search");
   const [status, setStatus] = useParameter("status");
   const [order, setOrder] = useParameter("sort", "client");
-  const filter = [text && `client=*${toPattern(text)}*`, status].filter(Boolean).join(",");
+  // Any filter excludes the internal sessions, which the Queues view shows.
+  const filter = [`client=*${toPattern(text)}*`, status].filter(Boolean).join(",");
   // Only a sorted query scans all clients in one request. An unfiltered list is in ID order.
-  const sort = filter || order !== "client" ? order : undefined;
-  const list = usePaged("clients", { filter, sort, include_internal: true });
+  const sort = text || status || order !== "client" ? order : undefined;
+  const list = usePaged("clients", { filter, sort });
   // Keep the old table while the next one loads, so that the keyboard focus is not lost.
   const shown = list.data ?? list.previous;
   const search = (set) => (event) => {
@@ -106,7 +108,7 @@ export function Clients({ isCurrent }) {
     ${shown && table}`;
 }
 
-function Queue({ id }) {
+export function Messages({ id }) {
   const sent = usePolled(`sessions/${id}/inflight?limit=${PAGE_SIZE}`);
   const list = usePaged(`sessions/${id}/queue`);
   const inFlight = list.cursors.length ? [] : (sent.data?.inflight ?? []);
@@ -128,13 +130,13 @@ function Queue({ id }) {
     ${(list.cursors.length > 0 || list.data?.next_cursor) && html`<${Pager} list=${list} />`}`;
 }
 
-function Subscriptions({ id }) {
+export function Subscriptions({ id }) {
   const { data, error } = usePolled(`sessions/${id}/subscriptions`);
   const head = ["Topic filter", "QoS"];
-  const rows = (data?.subscriptions ?? []).map(({ filter, qos }) => [
-    html`<code>${filter}</code>`,
-    qos,
-  ]);
+  // A sink records its identity as a subscription that matches nothing.
+  const isMarker = ({ filter }) => id.startsWith("%24sink%2F") && filter.startsWith("$SYS/sink/");
+  const subscriptions = (data?.subscriptions ?? []).filter((it) => !isMarker(it));
+  const rows = subscriptions.map(({ filter, qos }) => [html`<code>${filter}</code>`, qos]);
   return html`<h2>Subscriptions</h2>
     <${ErrorMessage} error=${error} />
     <${Table} label="Subscriptions" head=${head} rows=${rows} empty="No subscriptions." />
@@ -180,7 +182,7 @@ function properties({ user, node, connection, session, losses, last_end: end }, 
     ["Dropped deliveries", losses.dropped > 0 && count(losses.dropped)],
     ["Rejected publishes", losses.refused > 0 && count(losses.refused)],
     ["Last reason", losses.last_reason],
-  ].filter(([, value]) => value);
+  ];
 }
 
 function ClientActions({ id, client, role, refresh }) {
@@ -219,13 +221,12 @@ function ClientActions({ id, client, role, refresh }) {
 export function Client({ name, role, isCurrent }) {
   const id = encodeURIComponent(name);
   const { data, error, refresh } = usePolled(`clients/${id}`);
-  const property = ([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`;
   const details =
     data &&
-    html`<dl>${properties(data, isCurrent).map(property)}</dl>
+    html`<${Properties} pairs=${properties(data, isCurrent)} />
       <${ClientActions} id=${id} client=${data} role=${role} refresh=${refresh} />
       <${Subscriptions} id=${id} />
-      ${data.session && html`<${Queue} id=${id} />`}`;
+      ${data.session && html`<${Messages} id=${id} />`}`;
   return html`<p><a href="#/clients">All clients</a></p>
     <h1>${shortened(name)}</h1>
     <${ErrorMessage} error=${error} />

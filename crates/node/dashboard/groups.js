@@ -1,29 +1,10 @@
-// The shared subscriptions and their declarations, for the Activity view.
+// The shared subscriptions and their declarations, for the Queues view.
 
 import { query, request } from "./api.js";
-import {
-  Action,
-  AddForm,
-  ClientLink,
-  count,
-  duration,
-  ErrorMessage,
-  html,
-  Pager,
-  plural,
-  Table,
-  useForm,
-  usePaged,
-} from "./parts.js";
+import { FLOW_HEAD, flowCells, QueueLink, useFlow } from "./flow.js";
+import { Action, count, ErrorMessage, html, Pager, plural, Table, usePaged } from "./parts.js";
 
-const DEFAULTS = {
-  filter: "",
-  max_messages: "",
-  max_bytes: "",
-  dead_letter_topic: "",
-  max_deliveries: "",
-};
-const HEAD = ["Group", "Messages", "Oldest", "Connected", "Stalled", "Declaration", ""];
+const HEAD = ["Group", "State", ...FLOW_HEAD, "Workers", "Declaration"];
 
 /** Declares a group with the texts of a form, of which empty ones are omitted. */
 function declare(values) {
@@ -50,15 +31,31 @@ function settings(bind) {
     </label>`;
 }
 
-function newFields({ values, set }) {
-  const bind = (name) => ({ value: values[name], onInput: set(name) });
-  return html`<label>
-      Group filter <input required placeholder="$share/workers/jobs/#" ...${bind("filter")} />
+function NewGroup({ done }) {
+  const fields = html`<label>
+      Group filter <input name="filter" required placeholder="$share/workers/jobs/#" />
     </label>
-    ${settings(bind)}`;
+    ${settings((name) => ({ name }))}`;
+  return html`<${Action}
+    name="Declare group"
+    confirmation="A declared group keeps its queue while it has no workers."
+    fields=${fields}
+    run=${declare}
+    done=${done}
+  />`;
 }
 
-function describe({ declared, dead_letter_topic: topic, max_deliveries: deliveries }) {
+export function groupState({ members, members_connected: connected, messages }) {
+  const stalled = members.filter((member) => member.state === "stalled").length;
+  if (stalled > 0) {
+    return html`<span class="bad">${stalled} stalled</span>`;
+  }
+  return connected > 0
+    ? html`<span class="good">active</span>`
+    : html`<span class=${messages > 0 ? "warn" : "muted"}>no workers</span>`;
+}
+
+export function declaration({ declared, dead_letter_topic: topic, max_deliveries: deliveries }) {
   if (!declared) {
     return html`<span class="muted">none</span>`;
   }
@@ -70,7 +67,7 @@ function describe({ declared, dead_letter_topic: topic, max_deliveries: deliveri
   return parts.filter(Boolean).join("; ") || "default limits";
 }
 
-function Actions({ group, done }) {
+export function GroupActions({ group, done }) {
   const current = { ...group, ...group.declared };
   const change = html`<${Action}
     name=${group.declared ? "Change" : "Declare"}
@@ -95,27 +92,20 @@ function Actions({ group, done }) {
 export function Groups({ role }) {
   const list = usePaged("groups");
   const { data, error, refresh } = list;
-  const form = useForm(DEFAULTS, async (values) => {
-    await declare(values);
-    form.resetValues();
-    refresh();
-    return `Declared ${values.filter}.`;
-  });
-  const stalled = ({ client_id: id, state }) =>
-    state === "stalled" && html`<${ClientLink} id=${id} />${" "}`;
+  const flow = useFlow(data, data?.groups);
   const rows = (data?.groups ?? []).map((group) => [
-    html`<code>${group.filter}</code>`,
-    count(group.messages),
-    duration(group.oldest_age_s),
-    group.members_connected,
-    group.members.map(stalled),
-    describe(group),
-    role === "admin" && html`<${Actions} group=${group} done=${refresh} />`,
+    html`<${QueueLink} kind="group" name=${group.filter} />`,
+    groupState(group),
+    ...flowCells(group, flow(group.filter)),
+    count(group.members_connected),
+    declaration(group),
   ]);
-  const keys = data?.groups.map((group) => group.filter);
-  return html`<h2>Shared subscriptions</h2>
+  const empty = "No groups. Workers form one by subscribing to $share/NAME/FILTER.";
+  return html`<div class="heading">
+      <h2>Groups</h2>
+      ${role === "admin" && html`<${NewGroup} done=${refresh} />`}
+    </div>
     <${ErrorMessage} error=${error} />
-    ${data && html`<${Table} label="Shared subscriptions" head=${HEAD} rows=${rows} keys=${keys} />`}
-    ${(list.cursors.length > 0 || data?.next_cursor) && html`<${Pager} list=${list} />`}
-    ${role === "admin" && html`<${AddForm} label="Declare group" form=${form} fields=${newFields} />`}`;
+    ${data && html`<${Table} label="Groups" head=${HEAD} rows=${rows} empty=${empty} />`}
+    ${(list.cursors.length > 0 || data?.next_cursor) && html`<${Pager} list=${list} />`}`;
 }

@@ -9,7 +9,18 @@ import { useCluster } from "./history.js";
 import { Events } from "./log.js";
 import { Members } from "./members.js";
 import { Overview } from "./overview.js";
-import { ErrorMessage, fragment, html, render, useEffect, useForm, useState } from "./parts.js";
+import {
+  ErrorMessage,
+  fragment,
+  html,
+  ownerOf,
+  render,
+  useEffect,
+  useForm,
+  useState,
+} from "./parts.js";
+import { Queue } from "./queue.js";
+import { Queues } from "./queues.js";
 import { Refusals } from "./refusals.js";
 import { Topics } from "./topics.js";
 import { Trace } from "./trace.js";
@@ -18,6 +29,7 @@ const RETRY_DELAY_MS = 2000;
 const VIEWS = [
   ["", "Overview"],
   ["clients", "Clients"],
+  ["queues", "Queues"],
   ["activity", "Activity"],
   ["refusals", "Refusals"],
   ["topics", "Topics"],
@@ -27,10 +39,17 @@ const VIEWS = [
   ["events", "Events"],
 ];
 
-/** Parses a URL fragment such as `#/clients/NAME` into `[view, name]`. */
+/**
+ * Parses a URL fragment such as `#/clients/NAME` or `#/queues/KIND/NAME`. The client ID of an
+ * internal session leads to the queue that it serves.
+ */
 function currentRoute() {
-  const [view = "", name] = fragment()[0].split("/");
-  return [view, name === undefined ? undefined : decodeURIComponent(name)];
+  const [view, ...rest] = fragment()[0].split("/").map(decodeURIComponent);
+  if (view === "queues") {
+    return { view, kind: rest[0], name: rest[1] };
+  }
+  const owner = view === "clients" && ownerOf(rest[0] ?? "");
+  return owner ? { view: "queues", ...owner } : { view, name: rest[0] };
 }
 
 function useRoute() {
@@ -98,7 +117,7 @@ function SignIn({ error, reload }) {
   </main>`;
 }
 
-function View({ view, name, state, role }) {
+function View({ view, kind, name, state, role }) {
   // Without a quorum, the log cannot record that clients have disconnected.
   const isCurrent = state.cluster.has_quorum;
   switch (view) {
@@ -106,8 +125,12 @@ function View({ view, name, state, role }) {
       return name === undefined
         ? html`<${Clients} isCurrent=${isCurrent} />`
         : html`<${Client} key=${name} name=${name} role=${role} isCurrent=${isCurrent} />`;
+    case "queues":
+      return name === undefined
+        ? html`<${Queues} state=${state} role=${role} />`
+        : html`<${Queue} kind=${kind} name=${name} state=${state} role=${role} />`;
     case "activity":
-      return html`<${Activity} role=${role} />`;
+      return html`<${Activity} />`;
     case "refusals":
       return html`<${Refusals} role=${role} />`;
     case "topics":
@@ -127,7 +150,7 @@ function View({ view, name, state, role }) {
 
 function App() {
   const { user, error, reload } = useUser();
-  const [view, name] = useRoute();
+  const { view, kind, name } = useRoute();
   const state = useCluster(Boolean(user));
   if (user === null) {
     return html`<${SignIn} error=${error} reload=${reload} />`;
@@ -145,16 +168,16 @@ function App() {
   const link = ([path, title]) =>
     html`<a href=${`#/${path}`} aria-current=${path === view ? "page" : undefined}>${title}</a>`;
   return html`<header>
-      <strong>${state.cluster.name}</strong>
-      <span class="muted">node ${state.cluster.asked}</span>
+      <strong class="product"><img src="page/icon.svg" alt="" />Holdfast</strong>
+      <span class="muted place">${state.cluster.name}, node ${state.cluster.asked}</span>
       <nav aria-label="Main">${VIEWS.map(link)}</nav>
-      <span class="muted">${user.name} (${user.role})</span>
+      <span class="muted user">${user.name} (${user.role})</span>
       ${hasToken() && html`<button type="button" onClick=${signOut}>Sign out</button>`}
     </header>
     <main>
       <${Banner} state=${state} />
       <div class=${state.error ? "stale" : ""}>
-        <${View} view=${view} name=${name} state=${state} role=${user.role} />
+        <${View} view=${view} kind=${kind} name=${name} state=${state} role=${user.role} />
       </div>
     </main>`;
 }

@@ -1,18 +1,32 @@
-// The Overview view: cluster health, traffic, alerts, nodes, bridges, sinks and shards.
+// The Overview view: cluster health, traffic, alerts, nodes, listeners and shards.
 
 import { request } from "./api.js";
 import { severityClass } from "./banner.js";
 import { Chart } from "./chart.js";
-import { Action, bytes, count, displayName, duration, html, plural, Table } from "./parts.js";
+import { perSecond } from "./flow.js";
+import { RANGES, useSamples } from "./history.js";
+import {
+  Action,
+  bytes,
+  count,
+  displayName,
+  duration,
+  html,
+  plural,
+  Section,
+  Stat,
+  Table,
+  useParameter,
+} from "./parts.js";
 
 /** A follower is highlighted if it lags by more than this number of log entries. */
 const LAG_WARNING_ENTRIES = 1000;
 
-const perSecond = (value) => `${count(Math.round(value))}/s`;
 const milliseconds = (value) => `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
 
-function Stat({ name, value }) {
-  return html`<div class="stat"><span class="muted">${name}</span><strong>${value}</strong></div>`;
+/** Counts the clients of a node, without sinks and bridges. A 0.2.0 node reports only the total. */
+function clientsOf(node) {
+  return node?.listeners?.reduce((sum, it) => sum + it.connections, 0) ?? node?.connections;
 }
 
 /** Returns why stopping a running node is unsafe: `null` if it is safe, `undefined` if unknown. */
@@ -32,7 +46,15 @@ function safeToStop(node, state) {
   if (risk === undefined) {
     return "unknown";
   }
-  return risk === null ? "yes" : `no: ${risk}`;
+  return risk === null ? "yes" : html`<span class="warn">no</span>`;
+}
+
+/** The reasons that nodes are not safe to stop, which are too long for a column. */
+function StopRisks({ state }) {
+  return state.cluster.nodes.map((node) => {
+    const risk = node.answers && stopRisk(node, state);
+    return risk && html`<p class="muted">Node ${node.id} is not safe to stop: ${risk}.</p>`;
+  });
 }
 
 function drainConfirmation(node, risk) {
@@ -77,7 +99,7 @@ function Nodes({ state, role }) {
     html`<span class=${node.ready ? "good" : "bad"}>${displayName(node.state)}</span>
       ${" "}${node.reason}`,
     safeToStop(node, state),
-    count(node.connections),
+    count(clientsOf(state.nodes.get(node.id) ?? node)),
     node.shards_led,
     bytes(node.memory?.used_bytes),
     bytes(node.disk?.free_bytes),
@@ -112,69 +134,53 @@ function Shards({ cluster, nodes }) {
   return html`<${Table} label="Shards" head=${head} rows=${rows} />`;
 }
 
+/** Lists critical alerts first, and an alert that several nodes raise only once. */
 function Alerts({ alerts }) {
-  const rows = alerts.map((alert) => [
-    html`<span class=${severityClass(alert)}>${alert.severity}</span>`,
-    alert.node ?? "",
-    alert.detail,
+  const isCritical = (alert) => alert.severity === "critical";
+  const merged = new Map();
+  for (const alert of [...alerts].sort((a, b) => isCritical(b) - isCritical(a))) {
+    merged.set(alert.detail, [...(merged.get(alert.detail) ?? []), alert]);
+  }
+  const rows = [...merged].map(([detail, same]) => [
+    html`<span class=${severityClass(same[0])}>${same[0].severity}</span>`,
+    same.flatMap((alert) => alert.node ?? []).join(", "),
+    detail,
   ]);
   return html`<h2>Alerts</h2>
     <${Table} label="Alerts" head=${["Severity", "Node", "Description"]} rows=${rows} />`;
 }
 
-function Sinks({ sinks }) {
-  const head = ["Sink", "State", "Node", "Backlog", "Oldest", "Rejected", "Dropped", "Last error"];
-  const rows = sinks.map((sink) => [
-    html`<strong>${sink.name}</strong> <span class="muted">${sink.url}</span>`,
-    html`<span class=${sink.state === "connected" ? "good" : "bad"}>${sink.state}</span>`,
-    sink.node ?? "",
-    `${count(sink.backlog)} (${sink.queue_percent}%)`,
-    duration(sink.oldest_age_s),
-    count(sink.rejected),
-    count(sink.dropped),
-    sink.last_error ?? "",
-  ]);
-  return html`<h2>Sinks</h2>
-    <${Table} label="Sinks" head=${head} rows=${rows} />`;
+function Listeners({ nodes }) {
+  const head = ["Listener", "Node", "Kind", "Address", "Connections", "Limit"];
+  const rows = [...nodes.values()].flatMap((node) =>
+    (node.listeners ?? []).map((listener) => [
+      listener.name,
+      node.id,
+      listener.kind,
+      listener.bind,
+      count(listener.connections),
+      count(listener.max_connections),
+    ]),
+  );
+  return html`<${Section} label="Listeners" head=${head} rows=${rows} />`;
 }
 
-/** Each direction of each bridge, as reported by the node that runs it. */
-function Bridges({ bridges }) {
-  const head = ["Bridge", "Direction", "State", "Node", "Backlog", "Dropped", "Last error"];
-  const rows = bridges.map((bridge) => [
-    html`<strong>${bridge.name}</strong> <span class="muted">${bridge.url}</span>`,
-    bridge.direction,
-    html`<span class=${bridge.state === "connected" ? "good" : "bad"}>${bridge.state}</span>`,
-    bridge.node ?? "",
-    bridge.backlog === null ? "" : count(bridge.backlog),
-    count(bridge.dropped),
-    bridge.last_error ?? "",
-  ]);
-  return html`<h2>Bridges</h2>
-    <${Table} label="Bridges" head=${head} rows=${rows} />`;
-}
-
-function Charts({ samples }) {
-  const rates = [
-    ["received", "messages_received"],
-    ["sent", "messages_sent"],
-    ["dropped", "messages_dropped"],
-  ];
-  const latencies = [
-    ["p50", "p50"],
-    ["p99", "p99"],
-  ];
-  const connections = [["current", "connections"]];
-  return html`<div class="charts">
-    <${Chart} title="Messages" samples=${samples} lines=${rates} format=${perSecond} />
-    <${Chart}
-      title="Ack latency (this node)"
-      samples=${samples}
-      lines=${latencies}
-      format=${milliseconds}
-    />
-    <${Chart} title="Connections" samples=${samples} lines=${connections} format=${count} />
-  </div>`;
+function Charts({ samples, range, setRange }) {
+  const chart = (title, fields, format) => {
+    const lines = fields.map((field) => [field, field]);
+    return html`<${Chart} title=${title} samples=${samples} lines=${lines} format=${format} />`;
+  };
+  const button = ({ name }) =>
+    html`<button type="button" aria-pressed=${name === range.name} onClick=${() => setRange(name)}>
+      ${name}
+    </button>`;
+  return html`<div class="ranges" role="group" aria-label="Time range">${RANGES.map(button)}</div>
+    <div class="charts">
+      ${chart("Messages", ["received", "sent", "dropped"], perSecond)}
+      ${chart("Queued messages", ["queued"], count)}
+      ${chart("Acknowledgement latency", ["p50", "p99"], milliseconds)}
+      ${chart("Connections", ["connections"], count)}
+    </div>`;
 }
 
 function Dropped({ dropped }) {
@@ -194,25 +200,34 @@ function GettingStarted() {
 }
 
 export function Overview({ state, role }) {
-  const { cluster, alerts, bridges, sinks, dropped, samples } = state;
+  const { cluster, alerts, nodes, dropped } = state;
+  const [rangeName, setRange] = useParameter("range", RANGES[0].name);
+  const range = RANGES.find(({ name }) => name === rangeName) ?? RANGES[0];
+  const samples = useSamples(range);
+  const connected = [...nodes.values()].reduce((sum, node) => sum + clientsOf(node), 0);
+  const sessions = Math.max(0, cluster.sessions - (cluster.internal_sessions ?? 0));
+  const disconnected =
+    cluster.sessions_disconnected - (cluster.internal_sessions_disconnected ?? 0);
+  const queued = html`<a href="#/queues">${count(samples.at(-1)?.queued) || "–"}</a>`;
   const retained = cluster.retained_messages - (cluster.retained_system_messages ?? 0);
   const offline = html`<small class="muted">
-    ${count(cluster.sessions_disconnected)} offline
+    ${count(Math.max(0, disconnected))} offline
   </small>`;
   return html`<div class="stats">
-      <${Stat} name="Connected clients" value=${count(samples.at(-1)?.connections)} />
-      <${Stat} name="Sessions" value=${html`${count(cluster.sessions)} ${offline}`} />
+      <${Stat} name="Connected clients" value=${count(connected)} />
+      <${Stat} name="Sessions" value=${html`${count(sessions)} ${offline}`} />
+      <${Stat} name="Queued messages" value=${queued} />
       <${Stat} name="Persistent subscriptions" value=${count(cluster.stored_subscriptions)} />
       <${Stat} name="Retained messages" value=${count(retained)} />
     </div>
-    <${Charts} samples=${samples} />
-    <${Dropped} dropped=${dropped} />
-    ${cluster.sessions === 0 && html`<${GettingStarted} />`}
     ${alerts.length > 0 && html`<${Alerts} alerts=${alerts} />`}
+    <${Charts} samples=${samples} range=${range} setRange=${setRange} />
+    <${Dropped} dropped=${dropped} />
+    ${sessions === 0 && html`<${GettingStarted} />`}
     <h2>Nodes</h2>
     <${Nodes} state=${state} role=${role} />
-    ${bridges.length > 0 && html`<${Bridges} bridges=${bridges} />`}
-    ${sinks.length > 0 && html`<${Sinks} sinks=${sinks} />`}
+    <${StopRisks} state=${state} />
+    <${Listeners} nodes=${nodes} />
     <h2>Shards</h2>
     <${Shards} ...${state} />`;
 }

@@ -133,9 +133,32 @@ export function useParameter(name, initial = "") {
   return [value, set];
 }
 
+/** Returns the `kind` and `name` of what an internal session serves, or nothing for a client. */
+export function ownerOf(clientId) {
+  const [first, second, ...rest] = clientId.split("/");
+  if (first === "$admin" && second === "$share") {
+    return { kind: "group", name: [second, ...rest].join("/") };
+  }
+  if (first === "$sink" || first === "$bridge") {
+    return { kind: first.slice(1), name: second ?? "" };
+  }
+  return first === "$admin" || first === "$SYS" ? { kind: "internal", name: clientId } : undefined;
+}
+
 export function ClientLink({ id }) {
-  const text = shortened(id) || "(empty ID)";
+  const owner = ownerOf(id);
+  const text = shortened(owner ? `${owner.name} (${owner.kind})` : id) || "(empty ID)";
   return html`<a href=${`#/clients/${encodeURIComponent(id)}`}>${text}</a>`;
+}
+
+export function Stat({ name, value }) {
+  return html`<div class="stat"><span class="muted">${name}</span><strong>${value}</strong></div>`;
+}
+
+/** Lists `[label, value]` pairs, except those without a value. */
+export function Properties({ pairs }) {
+  const property = ([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`;
+  return html`<dl>${pairs.filter(([, value]) => value).map(property)}</dl>`;
 }
 
 /** Warns that the `nodes` of an `incomplete` field are missing from a response. */
@@ -249,6 +272,21 @@ export function duration(seconds) {
   return unit ? `${Math.floor(seconds / unit[0])} ${unit[1]}` : `${Math.floor(seconds)} s`;
 }
 
+/** On a phone, a table with more columns shows each row as a card, unless its headers sort it. */
+const PHONE_COLUMNS_MAX = 4;
+/** The characters in one of the three columns of a card. */
+const CARD_COLUMN_LENGTH = 11;
+
+function textLength(node) {
+  if (Array.isArray(node)) {
+    return node.reduce((sum, child) => sum + textLength(child), 0);
+  }
+  if (node?.type === ClientLink) {
+    return node.props.id.length;
+  }
+  return node?.props ? textLength(node.props.children) : String(node ?? "").length;
+}
+
 /**
  * A table that scrolls horizontally in a narrow window. Each row is an array of cells. Rows
  * with buttons need `keys`, so that their state stays with the item when the list changes.
@@ -257,10 +295,16 @@ export function Table({ label, head, rows, keys, empty = "None." }) {
   if (!rows.length) {
     return html`<p class="muted">${empty}</p>`;
   }
-  const row = (cells, index) =>
-    html`<tr key=${keys?.[index]}>${cells.map((cell) => html`<td>${shortened(cell)}</td>`)}</tr>`;
+  const hasCards = head.length > PHONE_COLUMNS_MAX && typeof head[0] === "string";
+  const cell = (content, index) => {
+    const columns = Math.ceil(textLength(content) / CARD_COLUMN_LENGTH);
+    const length = ["", "", "medium"][columns] ?? "long";
+    const label = hasCards ? head[index] : undefined;
+    return html`<td class=${length} data-label=${label}>${shortened(content)}</td>`;
+  };
+  const row = (cells, index) => html`<tr key=${keys?.[index]}>${cells.map(cell)}</tr>`;
   return html`<div class="scroll" tabindex="0" role="region" aria-label=${label}>
-    <table>
+    <table class=${hasCards ? "cards" : ""}>
       <thead>
         <tr>
           ${head.map((text) => html`<th scope="col">${text}</th>`)}
@@ -271,6 +315,12 @@ export function Table({ label, head, rows, keys, empty = "None." }) {
       </tbody>
     </table>
   </div>`;
+}
+
+/** A `Table` under a heading. */
+export function Section({ label, ...table }) {
+  return html`<h2>${label}</h2>
+    <${Table} label=${label} ...${table} />`;
 }
 
 export function ErrorMessage({ error }) {

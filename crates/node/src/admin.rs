@@ -24,6 +24,8 @@ mod events;
 mod forwarded;
 pub(crate) mod gauges;
 mod groups;
+mod history;
+mod history_samples;
 mod import;
 mod listener;
 mod long_urls;
@@ -33,6 +35,7 @@ mod probes;
 mod problem;
 mod publish;
 pub(crate) mod query;
+mod queues;
 mod refusals;
 mod request;
 mod response;
@@ -230,6 +233,9 @@ impl Serving {
             let stop = self.state.stop.clone();
             let comparison = comparison::run(Arc::clone(&self.state));
             tokio::spawn(async move { stop.run_until_cancelled(comparison).await });
+            let stop = self.state.stop.clone();
+            let history = history::run(Arc::clone(&self.state));
+            tokio::spawn(async move { stop.run_until_cancelled(history).await });
         }
         Ok(())
     }

@@ -30,6 +30,7 @@
 //! | `POST /sinks/{name}/skip` | | [`sinks::Skipped`] |
 //! | `GET /events` | | a stream of [`events::Event`] |
 //! | `GET /cluster` | | [`cluster::Cluster`] |
+//! | `GET /cluster/history` | | [`history::ClusterHistory`] |
 //! | `POST /cluster/members` | [`cluster::NewMembers`] | [`cluster::MembersAdded`] |
 //! | `DELETE /cluster/members/{id}` | | [`cluster::MemberRemoved`] |
 //! | `POST /cluster/upgrade/finalize` | [`cluster::FinalizeRequest`] | [`cluster::UpgradeStatus`] |
@@ -52,6 +53,8 @@
 //! | `GET /sessions/{id}/inflight` | | [`sessions::InFlightPage`] |
 //! | `GET /sessions/{id}/subscriptions` | | [`sessions::SubscriptionPage`] |
 //! | `GET /subscriptions` | | [`sessions::SubscriptionPage`] |
+//! | `GET /queues` | | [`queues::Backlogs`] |
+//! | `GET /queues/{id}` | | [`queues::Backlog`] |
 //! | `GET /topics/match` | | [`sessions::SubscriptionPage`] |
 //! | `DELETE /sessions/{id}/queue` | | [`sessions::QueuePurged`] |
 //! | `GET /top` | | [`activity::Top`] |
@@ -94,12 +97,14 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod events;
 pub(crate) mod groups;
+pub(crate) mod history;
 pub(crate) mod long_urls;
 pub(crate) mod message_limits;
 pub(crate) mod messages;
 pub(crate) mod nodes;
 pub(crate) mod probes;
 pub(crate) mod problem;
+pub(crate) mod queues;
 pub(crate) mod rules;
 pub(crate) mod sessions;
 pub(crate) mod shards;

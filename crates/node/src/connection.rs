@@ -163,6 +163,11 @@ impl Connection {
             },
             routing: Routing::new(broker.cluster.shards.count()),
             has_lowered_qos: false,
+            tally: if crate::access::reserved::is_reserved(client.client_id.as_str()) {
+                Tally::internal()
+            } else {
+                Tally::default()
+            },
             broker,
             local,
             wire,
@@ -179,7 +184,6 @@ impl Connection {
             membership: None,
             requests: Requests::default(),
             drain_state: DrainState::No,
-            tally: Tally::default(),
             now: clock::timestamp(),
             arrived,
         }

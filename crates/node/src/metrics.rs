@@ -18,6 +18,7 @@ pub(crate) mod causes;
 pub(crate) mod count;
 pub(crate) mod group_series;
 pub(crate) mod history;
+pub(crate) mod latencies;
 mod metric;
 mod process;
 pub(crate) mod rates;

@@ -12,6 +12,10 @@ const VIEWS = [
   "",
   "clients",
   `clients/${encodeURIComponent(markup)}`,
+  "queues",
+  "queues/sink/archive",
+  "queues/bridge/hub",
+  "queues/session/press-59",
   "activity",
   "refusals",
   "topics",
@@ -81,6 +85,7 @@ async function roles(page) {
     "Add ban",
     "Purge queue",
     "Tail all",
+    "Declare group",
   ]) {
     for (const view of VIEWS) {
       await page.goto(`${url}/#/${view}`);
@@ -332,23 +337,61 @@ async function concurrentRuleChange(page) {
 }
 
 async function groups(page) {
-  await follow(page, "Activity");
+  await follow(page, "Queues");
+  await click(page, "Declare group");
   await page.getByLabel("Group filter").fill("$share/workers/jobs/#");
   await page.getByLabel("Max messages").fill("500");
   await page.getByLabel("Dead-letter topic").fill("jobs/dead");
-  await click(page, "Declare group");
+  await confirm(page, "Declare group");
   await sees(page.getByRole("alert"), "invalid dead_letter_topic");
   await page.getByLabel("Dead-letter topic").fill("dead/jobs");
-  await click(page, "Declare group");
-  const declared = (text) => row(page, "Shared subscriptions", text);
-  await declared("up to 500 messages; to dead/jobs after 20 failures").waitFor();
+  await confirm(page, "Declare group");
+  await row(page, "Groups", "up to 500 messages; to dead/jobs after 20 failures").waitFor();
+  await api(page, "POST", "publish", { topic: "jobs/1", payload: "first job", qos: 1 });
+  // The state, a backlog of one, its age, and a rate above zero.
+  await row(page, "Groups", /no workers1\d+ s0\.\d\/s/).waitFor();
+  await internalSessions(page);
+  await follow(page, "Queues");
+  await follow(page, "$share/workers/jobs/#");
+  await sees(page, "first job");
+  await click(page, "Purge queue");
+  await confirm(page, "Purge queue");
+  await sees(page, "No messages.");
   await click(page, "Change");
   await page.getByRole("dialog").getByLabel("Max deliveries").fill("5");
   await confirm(page, "Change");
-  await declared("up to 500 messages; to dead/jobs after 5 failures").waitFor();
+  await sees(page, "up to 500 messages; to dead/jobs after 5 failures");
   await click(page, "Remove");
   await confirm(page, "Remove");
-  await declared("workers").waitFor({ state: "detached" });
+  await sees(page, "This group does not exist.");
+}
+
+/** Internal sessions are not listed as clients, and their addresses lead to their queues. */
+async function internalSessions(page) {
+  await follow(page, "Clients");
+  assert.doesNotMatch(await region(page, "Clients").innerText(), /archive|hub|\$share/);
+  for (const [id, name] of [
+    ["$admin/$share/workers/jobs/#", "Group $share/workers/jobs/#"],
+    ["$sink/archive/qos-0", "Sink archive"],
+    ["$bridge/hub/out", "Bridge hub"],
+  ]) {
+    await page.goto(`${url}/#/clients/${encodeURIComponent(id)}`);
+    await page.getByRole("heading", { name }).waitFor();
+    await page.getByRole("figure", { name: "Backlog" }).waitFor();
+    assert.equal(await page.getByRole("button", { name: /Ban|Delete|Disconnect/ }).count(), 0);
+  }
+}
+
+async function queues(page) {
+  await follow(page, "Overview");
+  await sees(page.getByRole("figure", { name: "Queued messages" }), /^[1-9][\d,]+$/);
+  await row(page, "Listeners", "mqtt").waitFor();
+  await Promise.all([page.waitForResponse(/range=24h/), click(page, "6 h")]);
+  await follow(page, "Queues");
+  await row(page, "Sinks", "archive").waitFor();
+  await region(page, "Largest offline sessions").getByRole("link").first().click();
+  await page.getByRole("heading", { name: "Session press-59" }).waitFor();
+  await row(page, "Messages", "only/59").waitFor();
 }
 
 async function trace(page) {
@@ -400,16 +443,17 @@ async function phoneAndKeyboard(chrome) {
 }
 
 async function takeScreenshots(page) {
-  await page.setViewportSize({ width: 1180, height: 660 });
+  await page.setViewportSize({ width: 1280, height: 920 });
   for (const [name, view] of Object.entries({
     overview: "",
     clients: "clients",
+    queues: "queues",
     activity: "activity",
     client: "clients/press-05",
   })) {
     await page.goto(`${url}/#/${view}`);
     // The charts take a minute to fill.
-    await page.waitForTimeout(name === "overview" ? 62_000 : 1_500);
+    await page.waitForTimeout(name === "overview" ? 62_000 : 4_000);
     await page.screenshot({ path: `${screenshots}/dashboard-${name}.png` });
   }
 }
@@ -419,7 +463,7 @@ async function incidents(page) {
   await api(page, "POST", "users", { users: [{ name: "pump", password: "secret" }] });
   console.log("stage-incidents");
   await follow(page, "Activity");
-  await row(page, "Backlogs", /slow.*clean/).waitFor();
+  await row(page, "Backlogs", /slow.*transient/).waitFor();
   await row(page, "Topics", "flood/x").waitFor();
   await row(page, "Publishers", "flooder").waitFor();
   await picture(page, "flood");
@@ -459,8 +503,15 @@ async function outages(page) {
   await sees(banner, "Node 3 is down. The cluster is serving. Do not stop another node.");
   await follow(page, "Events");
   await row(page, "Events", /node down.*node: 3/).waitFor();
-  await follow(page, "Overview");
+  await follow(page, "Queues");
   await row(page, "Bridges", /hub.*disconnected/).waitFor();
+  await follow(page, "Overview");
+  await sees(page, "Node 2 is not safe to stop");
+  await region(page, "Alerts")
+    .getByRole("row")
+    .nth(1)
+    .filter({ hasText: /^critical/ })
+    .waitFor();
   await picture(page, "node-down");
   console.log("kill-node-2");
   await follow(page, "Clients");
@@ -490,6 +541,7 @@ async function main() {
   }
   console.log("stop-load");
   await phoneAndKeyboard(chrome);
+  await queues(page);
   await topics(page);
   await unusualNames(page);
   await sorting(page);

@@ -92,10 +92,15 @@ fn with_tokens_and_bridge(directory: &Path, hub: &Cluster) -> ClusterOptions {
     )
     .unwrap();
     let url = format!("mqtt://{}", hub.mqtt(1));
+    // The hub has no such route, so the sink fails once it has a message.
+    let sink = format!(
+        "[[sink]]\nname = \"archive\"\nurl = \"http://{}/absent\"\ntopics = [\"archive/#\"]\n",
+        hub.admin(1)
+    );
     ClusterOptions {
         admin: format!("token_file = \"{}\"", tokens.display()),
         auth: format!(
-            "anonymous = true\n[[bridge]]\nname = \"hub\"\nurl = {url:?}\ntopics = [\"up/#\"]\n"
+            "anonymous = true\n[[bridge]]\nname = \"hub\"\nurl = {url:?}\ntopics = [\"up/#\"]\n{sink}"
         ),
         ..options()
     }

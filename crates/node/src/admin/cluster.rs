@@ -37,6 +37,7 @@ pub(super) async fn cluster(
     let broker = &queries.broker;
     let nodes = queries.nodes().await;
     let stored = statistics::stored(&broker.cluster);
+    let internal = super::queues::count_internal(broker);
     let tolerance = broker.membership.fault_tolerance();
     ok(api::cluster::Cluster {
         name: broker.config.cluster.name.clone(),
@@ -63,6 +64,8 @@ pub(super) async fn cluster(
         shards: shard_summaries(queries),
         sessions: stored.sessions,
         sessions_disconnected: stored.disconnected,
+        internal_sessions: Some(internal.sessions),
+        internal_sessions_disconnected: Some(internal.disconnected),
         stored_subscriptions: stored.subscriptions,
         retained_messages: stored.retained,
         retained_system_messages: Some(super::topic_tree::system_messages(broker)),

@@ -28,7 +28,7 @@ macro_rules! file {
 }
 
 const INDEX: File = file!("index.html", "text/html; charset=utf-8");
-const FILES: [File; 24] = [
+const FILES: [File; 27] = [
     file!("icon.svg", "image/svg+xml"),
     file!("style.css", "text/css"),
     (
@@ -64,6 +64,9 @@ const FILES: [File; 24] = [
     file!("overview.js", "text/javascript"),
     file!("parts.js", "text/javascript"),
     file!("preview.js", "text/javascript"),
+    file!("flow.js", "text/javascript"),
+    file!("queue.js", "text/javascript"),
+    file!("queues.js", "text/javascript"),
     file!("topics.js", "text/javascript"),
 ];
 

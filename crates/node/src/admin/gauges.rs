@@ -5,10 +5,12 @@
 //! total. Sessions are read in small batches, so no shard is blocked for long however many there
 //! are, and a scrape does no extra work.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
+use parking_lot::Mutex;
 use raft_store::{Member, MemberTable, SessionTally, Shard, ShardId};
 
 use crate::base::ticks;
@@ -27,6 +29,8 @@ const FAILING_MAX: usize = 1_000;
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of sessions read while a shard is locked, which takes tens of microseconds.
 const BATCH_SESSIONS: usize = 500;
+
+static QUEUED: Mutex<BTreeMap<u16, u64>> = Mutex::new(BTreeMap::new());
 
 /// The totals of the shards that this node leads.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,14 +51,19 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         tick.tick().await;
         let mut totals = Totals::default();
+        let mut queued = BTreeMap::new();
         for shard in broker
             .cluster
             .shards
             .iter()
             .filter(|shard| shard.is_leader())
         {
-            add(&mut totals, shard).await;
+            add(&mut totals, shard);
+            let tally = tally(shard).await;
+            queued.insert(shard.id().0, tally.queued_messages);
+            totals.tally = totals.tally.plus(tally);
         }
+        *QUEUED.lock() = queued;
         if let Some(local) = broker.cluster.dispatch.incarnation() {
             let (exact, wildcard, shared) = local.registry.transient_subscriptions();
             totals.exact = totals.exact.saturating_add(exact);
@@ -79,6 +88,11 @@ pub(crate) async fn run(broker: Arc<Broker>) {
             }
         }
     }
+}
+
+/// Returns the queued messages of each shard that this node led at the last update.
+pub(super) fn queued_by_shard() -> BTreeMap<u16, u64> {
+    QUEUED.lock().clone()
 }
 
 fn set_group_gauges(broker: &Broker) {
@@ -107,7 +121,7 @@ fn set_member_gauges(members: &MemberTable) {
     }
 }
 
-async fn add(totals: &mut Totals, shard: &Shard) {
+fn add(totals: &mut Totals, shard: &Shard) {
     shard.with_machine(|machine| {
         let (exact, wildcard, shared) = machine.subscription_kinds();
         totals.sessions = totals.sessions.saturating_add(machine.session_count());
@@ -120,13 +134,17 @@ async fn add(totals: &mut Totals, shard: &Shard) {
             .retained_bytes
             .saturating_add(machine.retained_bytes());
     });
-    let mut after = None;
+}
+
+/// Adds up all sessions of a shard, in batches.
+pub(super) async fn tally(shard: &Shard) -> SessionTally {
+    let (mut sum, mut after) = (SessionTally::default(), None);
     loop {
         let (tally, last) =
             shard.with_machine(|machine| machine.tally(after.as_ref(), BATCH_SESSIONS));
-        totals.tally = totals.tally.plus(tally);
+        sum = sum.plus(tally);
         if last.is_none() {
-            return;
+            return sum;
         }
         after = last;
         tokio::task::yield_now().await;

@@ -69,7 +69,8 @@ pub(super) async fn list(
                 .as_ref()
                 .is_none_or(|filter| group.filter == *filter)
     });
-    let groups = PageSize::new(limit).fill(&mut selected.by_ref().map(with_first_members));
+    let describe = |group| with_counter(&cluster.broker.cluster, with_first_members(group));
+    let groups = PageSize::new(limit).fill(&mut selected.by_ref().map(describe));
     let last = groups.last().filter(|_| selected.next().is_some());
     ok(GroupPage {
         next_cursor: last.and_then(|last| {
@@ -80,6 +81,19 @@ pub(super) async fn list(
         incomplete: unreachable_nodes(&nodes),
         groups,
     })
+}
+
+/// Adds `enqueued`, and reads `messages` again with it, because callers subtract one from the other.
+fn with_counter(cluster: &Cluster, mut group: Group) -> Group {
+    if let Ok((filter, client_id)) = parse(&group.filter)
+        && let Some(zero) = cluster.shards.shard(ShardId::ZERO)
+    {
+        zero.with_machine(|machine| {
+            group.enqueued = machine.next_position(&client_id);
+            group.messages = machine.jobs_of(&Arc::new(filter)).unwrap_or(0);
+        });
+    }
+    group
 }
 
 /// Counts the connected members, and keeps those that need attention most.

@@ -6,6 +6,7 @@
 
 pub(super) mod activity;
 mod cluster;
+mod counters;
 mod node;
 
 use std::sync::Arc;
@@ -110,9 +111,13 @@ impl Query for QueryService {
     }
 
     async fn node(&self, request: Request<NodeRequest>) -> Result<Response<NodeReply>, Status> {
-        let NodeRequest { cluster, history } = request.into_inner();
-        self.admit(&cluster)?;
-        let json = if history {
+        let request = request.into_inner();
+        self.admit(&request.cluster)?;
+        let json = if request.counters {
+            serde_json::to_vec(&super::history::counters(&self.broker))
+        } else if request.cluster_history {
+            serde_json::to_vec(&super::history::samples())
+        } else if request.history {
             serde_json::to_vec(&history::report())
         } else {
             serde_json::to_vec(&node::report(&self.broker))
@@ -285,7 +290,7 @@ fn to_proto(filter: &TopicFilter, subscription: &router::Subscription) -> Subscr
     }
 }
 
-fn millis_since_1970(time: SystemTime) -> u64 {
+pub(super) fn millis_since_1970(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -15,8 +15,8 @@ use super::authorization::{Access, Gate, guard};
 use super::problem::{Problem, name_missing_quorum};
 use super::{
     AdminState, alerts, backup, bans, bridges, clients, cluster, comparison, config, dashboard,
-    events, groups, import, long_urls, members, probes, publish, refusals, retained, rules,
-    sessions, sinks, subscriptions, tail, top, topic_tree, trace, users,
+    events, groups, history, import, long_urls, members, probes, publish, queues, refusals,
+    retained, rules, sessions, sinks, subscriptions, tail, top, topic_tree, trace, users,
 };
 use crate::api::users::Role;
 
@@ -93,6 +93,7 @@ fn read_routes() -> Vec<Route> {
     vec![
         get("/api/v1/me", dashboard::me),
         get("/api/v1/cluster", cluster::cluster),
+        get("/api/v1/cluster/history", history::show),
         get("/api/v1/shards", cluster::shards),
         get("/api/v1/nodes/{id}", cluster::node),
         get("/api/v1/nodes/{id}/history", cluster::node_history),
@@ -111,6 +112,8 @@ fn read_routes() -> Vec<Route> {
         ),
         get("/api/v1/subscriptions", subscriptions::list),
         get("/api/v1/groups", groups::list),
+        get("/api/v1/queues", queues::list),
+        get("/api/v1/queues/{id}", queues::one),
         get("/api/v1/top", top::top),
         get("/api/v1/refusals", refusals::list),
         get("/api/v1/bans", bans::list),

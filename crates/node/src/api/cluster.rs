@@ -53,6 +53,13 @@ pub(crate) struct Cluster {
     /// The number of retained messages under `$SYS`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retained_system_messages: Option<u64>,
+    /// How many of `sessions` are the broker's own, such as those of groups, sinks and bridges. At
+    /// most 10,000 are counted. Absent in earlier releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) internal_sessions: Option<u64>,
+    /// How many of `internal_sessions` have no connection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) internal_sessions_disconnected: Option<u64>,
     /// The nodes that did not respond. Data that only they hold is missing.
     #[serde(default)]
     pub(crate) incomplete: Vec<u16>,

@@ -28,6 +28,10 @@ pub(crate) struct Group {
     pub(crate) declared: Option<GroupLimits>,
     /// The messages that no member has acknowledged.
     pub(crate) messages: u64,
+    /// A counter that grows by one with each message that enters the queue. Absent in earlier
+    /// releases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) enqueued: Option<u64>,
     /// The age of the oldest stored message, at most the uptime of the responding node.
     pub(crate) oldest_age_s: Option<u64>,
     /// Up to 100 members. Stalled ones come first, then those with the most messages.

@@ -80,6 +80,24 @@ pub(crate) struct Node {
     /// The sinks in the node's configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) sinks: Vec<super::sinks::Sink>,
+    /// The node's MQTT listeners. Absent in earlier releases.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) listeners: Vec<Listener>,
+    #[serde(flatten)]
+    pub(crate) other: UnknownFields,
+}
+
+/// An MQTT listener of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(crate) struct Listener {
+    pub(crate) name: String,
+    /// The transport, such as `mqtt` or `wss`.
+    pub(crate) kind: String,
+    /// The configured address or socket path.
+    pub(crate) bind: String,
+    pub(crate) connections: u64,
+    pub(crate) max_connections: u32,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
 }

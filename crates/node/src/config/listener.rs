@@ -62,7 +62,8 @@ impl ListenerKind {
         matches!(self, Self::Mqtts | Self::Wss)
     }
 
-    fn name(self) -> &'static str {
+    /// Returns the value of `kind` that selects this transport.
+    pub(crate) fn name(self) -> &'static str {
         KINDS
             .iter()
             .find(|(_, kind)| *kind == self)

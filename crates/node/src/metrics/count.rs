@@ -57,6 +57,7 @@ fn label(qos: Qos) -> &'static str {
 /// Counts an admitted connection.
 pub(crate) fn connection_opened(listener: &Arc<str>) {
     SUMS.connections_opened.add(1);
+    super::sums::add_connections(listener, 1);
     counter!(CONNECTIONS_OPENED_TOTAL, "listener" => Arc::clone(listener)).increment(1);
     gauge!(CONNECTIONS, "listener" => Arc::clone(listener)).increment(1.0);
 }
@@ -68,6 +69,7 @@ pub(crate) fn connection_closed(listener: &Arc<str>, cause: CloseCause) {
         ("reason", SharedString::from(cause.row().label)),
     ];
     SUMS.connections_closed.add(1);
+    super::sums::add_connections(listener, -1);
     counter!(CONNECTIONS_CLOSED_TOTAL, &labels).increment(1);
     if cause == CloseCause::Takeover {
         counter!(SESSIONS_TAKEN_OVER_TOTAL).increment(1);
@@ -104,9 +106,18 @@ pub(crate) struct Tally {
     delivered: [u64; 3],
     /// For each QoS, the arrival time of the first sent message whose arrival time is known.
     timed: [Option<Instant>; 3],
+    is_internal: bool,
 }
 
 impl Tally {
+    /// Returns the tally for one of the broker's own clients.
+    pub(crate) fn internal() -> Self {
+        Self {
+            is_internal: true,
+            ..Self::default()
+        }
+    }
+
     /// Counts a received PUBLISH.
     pub(crate) fn received(&mut self, qos: Qos) {
         add_one(&mut self.received, qos);
@@ -153,6 +164,9 @@ impl Tally {
         let published = publishes(&self.sent);
         SUMS.publishes_received.add(publishes(&self.received));
         SUMS.publishes_sent.add(published);
+        if self.is_internal {
+            SUMS.publishes_sent_internally.add(published);
+        }
         static TYPES_RECEIVED: PerType = PerType(OnceLock::new());
         static TYPES_SENT: PerType = PerType(OnceLock::new());
         let packets = TYPES_RECEIVED.add(PACKETS_RECEIVED_TOTAL, &mut self.packets_received, 0);

@@ -1,4 +1,4 @@
-//! Recent samples of this node's counters, so that dashboard charts have data when they are opened.
+//! Recent samples of this node's counters, for `GET /nodes/{id}/history`.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;

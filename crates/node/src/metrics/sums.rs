@@ -1,6 +1,10 @@
 //! Running totals since the process started, which are published under `$SYS/`.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
 
 /// A counter that many tasks increment concurrently.
 #[derive(Debug)]
@@ -37,6 +41,8 @@ pub(crate) struct Sums {
     pub(crate) publishes_received: Sum,
     /// PUBLISH packets sent to clients.
     pub(crate) publishes_sent: Sum,
+    /// The part of `publishes_sent` that went to the broker's own clients, such as sinks.
+    pub(crate) publishes_sent_internally: Sum,
     /// Messages dropped because of a documented limit.
     pub(crate) messages_dropped: Sum,
     /// Bytes received from admitted clients.
@@ -53,10 +59,29 @@ pub(crate) static SUMS: Sums = Sums {
     packets_sent: Sum::new(),
     publishes_received: Sum::new(),
     publishes_sent: Sum::new(),
+    publishes_sent_internally: Sum::new(),
     messages_dropped: Sum::new(),
     bytes_received: Sum::new(),
     bytes_sent: Sum::new(),
 };
+
+/// The open connections of each listener that has any.
+static CONNECTIONS: Mutex<BTreeMap<Arc<str>, u64>> = Mutex::new(BTreeMap::new());
+
+/// Returns the number of open connections that a listener has admitted.
+pub(crate) fn connections_of(listener: &str) -> u64 {
+    CONNECTIONS.lock().get(listener).copied().unwrap_or(0)
+}
+
+/// Changes the number of a listener's open connections.
+pub(super) fn add_connections(listener: &Arc<str>, change: i64) {
+    let mut all = CONNECTIONS.lock();
+    let open = all.entry(Arc::clone(listener)).or_default();
+    *open = open.saturating_add_signed(change);
+    if *open == 0 {
+        all.remove(listener);
+    }
+}
 
 /// Received PUBLISH packets that are not yet acknowledged, across all connections.
 static PUBLISHES_IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);

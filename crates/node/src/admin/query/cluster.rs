@@ -108,7 +108,7 @@ impl Queries {
         Self { broker, peers }
     }
 
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         self.broker.config.cluster.name.clone()
     }
 
@@ -302,7 +302,7 @@ impl Queries {
         }
         let request = NodeRequest {
             cluster: self.name(),
-            history: false,
+            ..NodeRequest::default()
         };
         self.fetch_report(node, request).await
     }
@@ -315,11 +315,12 @@ impl Queries {
         let request = NodeRequest {
             cluster: self.name(),
             history: true,
+            ..NodeRequest::default()
         };
         self.fetch_report(node, request).await
     }
 
-    async fn fetch_report<T: DeserializeOwned>(
+    pub(super) async fn fetch_report<T: DeserializeOwned>(
         &self,
         node: NodeId,
         request: NodeRequest,

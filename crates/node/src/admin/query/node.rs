@@ -8,7 +8,7 @@ use raft_store::ShardStatus;
 use crate::admin::risks::shared_settings;
 use crate::api::UnknownFields;
 use crate::api::nodes::{
-    Certificate, Crl, Disk, DrainStage, Link, Memory, Node, ReplicaHash, ReplicaStatus,
+    Certificate, Crl, Disk, DrainStage, Link, Listener, Memory, Node, ReplicaHash, ReplicaStatus,
 };
 use crate::api::probes::Check;
 use crate::authentication::Authentication;
@@ -74,6 +74,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         stalled_subscribers: broker.resources.stalls.subscribers(),
         bridges: bridges::report(&broker.connectors),
         sinks: sinks::report(&broker.connectors),
+        listeners: listeners(&broker.config),
         other: UnknownFields::new(),
     }
 }
@@ -107,6 +108,18 @@ fn address(cluster: &Cluster) -> Option<String> {
     let advertised = cluster.config.cluster.advertise.as_ref();
     let listed = || cluster.address_of(cluster.node);
     advertised.map(ToString::to_string).or_else(listed)
+}
+
+fn listeners(config: &Config) -> Vec<Listener> {
+    let listeners = config.listeners.iter().map(|listener| Listener {
+        name: listener.name.clone(),
+        kind: listener.kind.name().to_owned(),
+        bind: listener.bind.to_string(),
+        connections: metrics::sums::connections_of(&listener.name),
+        max_connections: listener.max_connections,
+        other: UnknownFields::new(),
+    });
+    listeners.collect()
 }
 
 fn certificates(broker: &Broker) -> Vec<Certificate> {

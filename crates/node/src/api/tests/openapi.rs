@@ -8,14 +8,15 @@ use serde_json::{Value, json};
 use super::schemas::Schemas;
 use super::shape::resolve;
 use crate::api::{
-    Empty, activity, alerts, bans, bridges, clients, cluster, config, groups, messages, nodes,
-    probes, problem, rules, sessions, shards, trace, users,
+    Empty, activity, alerts, bans, bridges, clients, cluster, config, groups, history, messages,
+    nodes, probes, problem, queues, rules, sessions, shards, trace, users,
 };
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/api/openapi.yaml");
 /// The rest of the document after this line is generated.
 const SCHEMAS_START: &str = "\n  schemas:\n";
-const NOTICE: &str = "    # Generated from crates/node/src/api. Do not edit; see docs/dev/recipes.md.";
+const NOTICE: &str =
+    "    # Generated from crates/node/src/api. Do not edit; see docs/dev/recipes.md.";
 
 fn request_type(operation: &str, schemas: &mut Schemas) -> Option<Value> {
     Some(match operation {
@@ -48,6 +49,9 @@ fn response_type(operation: &str, schemas: &mut Schemas) -> Option<Value> {
         "listSinks" => schemas.response::<crate::api::sinks::Sinks>(),
         "skipSinkMessage" => schemas.response::<crate::api::sinks::Skipped>(),
         "listBridges" => schemas.response::<bridges::Bridges>(),
+        "getClusterHistory" => schemas.response::<history::ClusterHistory>(),
+        "listBacklogs" => schemas.response::<queues::Backlogs>(),
+        "getBacklog" => schemas.response::<queues::Backlog>(),
         "getTop" => schemas.response::<activity::Top>(),
         "listRefusals" => schemas.response::<activity::Refusals>(),
         "listTopics" => schemas.response::<activity::TopicPage>(),

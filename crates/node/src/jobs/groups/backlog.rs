@@ -45,6 +45,7 @@ fn describe(jobs: &Jobs, group: LentGroup) -> Group {
         filter: group.filter.as_str().to_owned(),
         declared: group.declared.map(limits_of),
         messages: group.messages,
+        enqueued: None,
         oldest_age_s: group
             .oldest_body
             .map(|body| jobs.ages.age_s(ShardId::ZERO, body)),

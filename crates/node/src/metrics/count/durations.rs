@@ -8,7 +8,7 @@ use metrics::{Histogram, histogram};
 use tokio::time::Instant;
 
 use super::label;
-use crate::metrics::{DELIVERY_DURATION_SECONDS, PUBLISH_ACK_DURATION_SECONDS};
+use crate::metrics::{DELIVERY_DURATION_SECONDS, PUBLISH_ACK_DURATION_SECONDS, latencies};
 
 /// Records the time from receiving a PUBLISH to acknowledging it.
 pub(crate) fn acknowledged(qos: Qos, after: Duration) {
@@ -17,6 +17,7 @@ pub(crate) fn acknowledged(qos: Qos, after: Duration) {
     if let Some(duration) = durations.get(usize::from(qos.as_u8())) {
         duration.record(after);
     }
+    latencies::record(after);
 }
 
 /// Records the latency of messages that are about to be written to a subscriber, and clears their

@@ -1,0 +1,181 @@
+// The details of one queue: a group, a sink, a bridge or a session.
+
+import { query, request } from "./api.js";
+import { Chart } from "./chart.js";
+import { Messages, Subscriptions } from "./clients.js";
+import { connectorState, FLOW_HEAD, flowCells, perSecond, useFlow } from "./flow.js";
+import { declaration, GroupActions, groupState } from "./groups.js";
+import {
+  Action,
+  bytes,
+  ClientLink,
+  count,
+  duration,
+  ErrorMessage,
+  html,
+  Properties,
+  plural,
+  Section,
+  Stat,
+  shortened,
+  useEffect,
+  usePolled,
+  useState,
+} from "./parts.js";
+
+/** The polls of 15 minutes. */
+const SAMPLES_MAX = 300;
+const RATES = [
+  ["in", "added"],
+  ["out", "removed"],
+];
+
+/** The figures of a queue, and their course since the view was opened. */
+function Backlog({ queue }) {
+  const flow = useFlow(queue, [queue])(queue.client_id ?? queue.filter);
+  const [samples, setSamples] = useState([]);
+  useEffect(() => {
+    const sample = { at: Date.now(), messages: queue.messages, ...flow };
+    setSamples((old) => [...old, sample].slice(-SAMPLES_MAX));
+  }, [queue]);
+  const stat = (value, index) => html`<${Stat} name=${FLOW_HEAD[index]} value=${value} />`;
+  const backlog = [["messages", "messages"]];
+  return html`<div class="stats">${flowCells(queue, flow).map(stat)}</div>
+    <div class="charts">
+      <${Chart} title="Backlog" samples=${samples} lines=${backlog} format=${count} />
+      <${Chart} title="Rates" samples=${samples} lines=${RATES} format=${perSecond} />
+    </div>`;
+}
+
+function Purge({ id, queue, done }) {
+  const confirmation =
+    "Drop the waiting messages, and any that arrive until you confirm? " +
+    `The backlog is ${plural(queue.messages, "message")} now.`;
+  const run = () => request("DELETE", `sessions/${id}/queue`);
+  return html`<${Action} name="Purge queue" danger confirmation=${confirmation} run=${run} done=${done} />`;
+}
+
+function Workers({ members }) {
+  const head = ["Client ID", "State", "Unacknowledged", "Session", "Node"];
+  const rows = members.map((member) => [
+    html`<${ClientLink} id=${member.client_id} />`,
+    html`<span class=${member.state === "stalled" ? "bad" : ""}>${member.state}</span>`,
+    count(member.messages),
+    member.is_persistent ? "persistent" : "transient",
+    member.node,
+  ]);
+  return html`<${Section} label="Workers" head=${head} rows=${rows} empty="No workers." />`;
+}
+
+function Group({ name, role }) {
+  const { data, error, refresh } = usePolled(`groups?${query({ filter: name })}`);
+  const group = data?.groups[0];
+  if (!group) {
+    return html`<${ErrorMessage} error=${error ?? (data && { message: "This group does not exist." })} />`;
+  }
+  const id = encodeURIComponent(`$admin/${name}`);
+  const properties = [
+    ["State", groupState(group)],
+    ["Connected workers", count(group.members_connected)],
+    ["Declaration", declaration(group)],
+  ];
+  const actions = html`<div class="buttons">
+    <${GroupActions} group=${group} done=${refresh} />
+    <${Purge} id=${id} queue=${group} done=${refresh} />
+  </div>`;
+  return html`<${ErrorMessage} error=${error} />
+    <${Properties} pairs=${properties} />
+    <${Backlog} queue=${group} />
+    ${role === "admin" && actions}
+    <${Workers} members=${group.members} />
+    <${Messages} id=${id} />`;
+}
+
+/**
+ * The queue of a session. Only that of a removed sink or bridge can be deleted here. The absence
+ * of an optional queue is not an error.
+ */
+function Stored({ clientId, role, isRemoved, isOptional }) {
+  const id = encodeURIComponent(clientId);
+  const { data, error, refresh } = usePolled(`queues/${id}`);
+  if (!data) {
+    return !(isOptional && error?.status === 404) && html`<${ErrorMessage} error=${error} />`;
+  }
+  const confirmation =
+    `Delete this queue with its ${plural(data.messages, "message")}? ` +
+    "No responding node has it in its configuration.";
+  const run = () => request("DELETE", `sessions/${id}`);
+  const remove = html`<${Action} name="Delete queue" danger confirmation=${confirmation} run=${run} done=${refresh} />`;
+  const actions = html`<div class="buttons">
+    <${Purge} id=${id} queue=${data} done=${refresh} />
+    ${isRemoved && remove}
+  </div>`;
+  return html`<${ErrorMessage} error=${error} />
+    <${Backlog} queue=${data} />
+    ${role === "admin" && actions}
+    <${Subscriptions} id=${id} />
+    <${Messages} id=${id} />`;
+}
+
+function connectorProperties(connector, own) {
+  const pairs = [
+    ["State", html`${connectorState(connector)} for ${duration(connector.state_age_s)}`],
+    ["URL", connector.url],
+    ["Node", connector.node],
+    ...own,
+    ["Dropped", count(connector.dropped)],
+    ["Last error", connector.last_error],
+  ];
+  return html`<${Properties} pairs=${pairs} />`;
+}
+
+function Sink({ name, state, role }) {
+  const sink = state.sinks.find((sink) => sink.name === name);
+  if (!sink) {
+    return html`<${ErrorMessage} error=${{ message: "This sink does not exist." }} />`;
+  }
+  const own = [
+    ["Queue", `${bytes(sink.backlog_bytes)}, ${sink.queue_percent}% full`],
+    ["Written", count(sink.written)],
+    ["Rejected", count(sink.rejected)],
+  ];
+  return html`${connectorProperties(sink, own)}
+    <${Stored} clientId=${`$sink/${name}`} role=${role} isRemoved=${sink.is_removed} />`;
+}
+
+function Bridge({ name, state, role }) {
+  const directions = state.bridges.filter((bridge) => bridge.name === name);
+  const direction = (bridge) => html`<h2>${bridge.direction === "in" ? "Incoming" : "Outgoing"}</h2>
+    ${connectorProperties(bridge, [["Forwarded", count(bridge.forwarded)]])}`;
+  return html`${directions.map(direction)}
+    <${Stored}
+      clientId=${`$bridge/${name}/out`}
+      role=${role}
+      isRemoved=${!directions.some((bridge) => bridge.direction === "out")}
+      isOptional=${directions.length > 0}
+    />`;
+}
+
+function Session({ name, role }) {
+  return html`<p>These messages wait for the client <${ClientLink} id=${name} />.</p>
+    <${Stored} clientId=${name} role=${role} />`;
+}
+
+function Internal() {
+  return html`<p>Holdfast uses this session itself, such as for a live tail.</p>`;
+}
+
+const KINDS = new Map([
+  ["group", ["Group", Group]],
+  ["sink", ["Sink", Sink]],
+  ["bridge", ["Bridge", Bridge]],
+  ["session", ["Session", Session]],
+  ["internal", ["Internal session", Internal]],
+]);
+
+export function Queue({ kind, name, state, role }) {
+  const [title, Details] = KINDS.get(kind) ?? KINDS.get("session");
+  return html`<p><a href="#/queues">All queues</a></p>
+    <h1><span class="muted">${title}</span> ${shortened(name)}</h1>
+    <${Details} key=${`${kind}/${name}`} name=${name} state=${state} role=${role} />`;
+}
