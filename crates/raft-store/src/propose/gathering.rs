@@ -1,8 +1,9 @@
 //! Gathers the messages of many clients that each publish rarely (decision 0024).
 //!
-//! Such messages arrive one by one, so on a fast network each would start the next entry. A message
-//! therefore waits for others, but only for a fraction of the time that its publisher was idle, and
-//! only if others are likely to arrive meanwhile.
+//! Such messages arrive one by one, so on a fast network each would start the next entry. That is harmless
+//! while the cluster finishes one commit before the next message arrives. Once messages arrive faster, the
+//! CPU or the disk would be busy all the time, so a message waits for others. The wait is a fraction of the
+//! time for which its publisher was idle.
 
 use std::time::Duration;
 
@@ -14,10 +15,8 @@ const IDLE_DIVISOR: u32 = 4;
 const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Longer than a commit on busy cores, where a shorter wait ends before the batch could leave.
 const WAIT_MAX: Duration = Duration::from_millis(8);
-/// Only the messages that are expected within this time justify a wait.
-const HORIZON: Duration = Duration::from_millis(4);
 /// The mean interval moves by this fraction of the difference to each new one.
-const SMOOTHING_DIVISOR: u32 = 8;
+const SMOOTHING_DIVISOR: u32 = 32;
 
 /// The recent arrivals at one proposer.
 #[derive(Debug, Default)]
@@ -33,21 +32,34 @@ impl Gathering {
         (wait >= WAIT_MIN).then_some(wait)
     }
 
-    /// Records a message, and returns how much of its allowance it should wait.
-    pub(super) fn wait(&mut self, allowance: Duration, now: Instant) -> Duration {
-        let mean = self.last.map_or(HORIZON, |(last, mean)| {
+    /// Records a message, and returns how much of its allowance it should wait. `commit` is the shortest
+    /// recent duration of a commit, which grows when the CPU is short or the disk is busy.
+    pub(super) fn wait(&mut self, allowance: Duration, commit: Duration, now: Instant) -> Duration {
+        let mean = self.last.map_or(WAIT_MAX, |(last, mean)| {
             let interval = now.saturating_duration_since(last);
             let sum = interval.saturating_add(mean * (SMOOTHING_DIVISOR - 1));
-            (sum / SMOOTHING_DIVISOR).min(HORIZON)
+            (sum / SMOOTHING_DIVISOR).min(WAIT_MAX)
         });
         self.last = Some((now, mean));
-        // Wait if one and a half further messages are expected.
-        if 3 * mean < 2 * allowance.min(HORIZON) {
-            allowance
+        let wait = allowance.min(wait_under_load(commit, mean));
+        // A wait pays if one and a half further messages are expected.
+        if 3 * mean < 2 * wait {
+            wait
         } else {
             Duration::ZERO
         }
     }
+}
+
+/// Returns the longest wait for messages that arrive at this interval. The wait begins where one commit for
+/// each message would take two thirds of the time, and grows to its maximum at twice that load.
+fn wait_under_load(commit: Duration, interval: Duration) -> Duration {
+    let idle_commit = interval * 2 / 3;
+    let excess = commit.saturating_sub(idle_commit);
+    if excess >= idle_commit {
+        return WAIT_MAX;
+    }
+    WAIT_MAX.mul_f64(excess.div_duration_f64(idle_commit))
 }
 
 #[cfg(test)]
@@ -67,19 +79,23 @@ mod tests {
     }
 
     #[test]
-    fn a_message_waits_only_while_others_follow_closely() {
+    fn a_message_waits_only_while_messages_arrive_faster_than_commits_end() {
         let (mut gathering, mut now) = (Gathering::default(), Instant::now());
-        let mut last_wait = |count, interval| {
-            let waits = (0..count).map(|_| {
+        let mut last_wait = |count, interval, commit| {
+            let mut wait = Duration::MAX;
+            for _ in 0..count {
                 now += interval;
-                gathering.wait(WAIT_MAX, now)
-            });
-            waits.fold(Duration::MAX, |_, wait| wait)
+                wait = gathering.wait(WAIT_MAX, commit, now);
+            }
+            wait
         };
-        assert_eq!(last_wait(2, MS), Duration::ZERO);
-        assert_eq!(last_wait(50, MS), WAIT_MAX);
-        assert_eq!(last_wait(1, 100 * MS), Duration::ZERO);
-        assert_eq!(last_wait(50, 5 * MS / 2), WAIT_MAX);
-        assert_eq!(last_wait(50, 3 * MS), Duration::ZERO);
+        assert_eq!(last_wait(10, MS / 2, MS), Duration::ZERO);
+        assert_eq!(last_wait(200, MS / 2, MS), WAIT_MAX);
+        assert_eq!(last_wait(1, 100 * MS, MS), Duration::ZERO);
+        // The same rate on an idle and on a busy node.
+        assert_eq!(last_wait(200, 2 * MS, MS), Duration::ZERO);
+        assert_eq!(last_wait(200, 2 * MS, 3 * MS), WAIT_MAX);
+        assert_eq!(last_wait(400, 2 * MS, 21 * MS / 10).as_millis(), 4);
+        assert_eq!(last_wait(200, 6 * MS, 20 * MS), Duration::ZERO);
     }
 }

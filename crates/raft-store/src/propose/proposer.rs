@@ -83,8 +83,8 @@ struct Queue<W> {
     /// Whether a batch was applied or refused before its predecessor had its responses.
     is_out_of_order: bool,
     gathering: Gathering,
-    /// Whether batches overlap, in which case their spacing already gathers messages.
-    is_pipelining: bool,
+    /// [`Linger::serial_commit_time`]. If batches overlap, their spacing already gathers messages.
+    serial_commit_time: Option<Duration>,
 }
 
 /// A batch in flight, as the driver sees it.
@@ -119,7 +119,7 @@ impl<W: Waiter> Proposer<W> {
                 due: None,
                 is_out_of_order: false,
                 gathering: Gathering::default(),
-                is_pipelining: false,
+                serial_commit_time: None,
             }),
             deferred: Mutex::default(),
             enough: AtomicUsize::new(1),
@@ -163,10 +163,10 @@ impl<W: Waiter> Proposer<W> {
             return Duration::ZERO;
         };
         let mut queue = self.lock();
-        if queue.is_pipelining {
+        let Some(commit) = queue.serial_commit_time else {
             return Duration::ZERO;
-        }
-        queue.gathering.wait(allowance, Instant::now())
+        };
+        queue.gathering.wait(allowance, commit, Instant::now())
     }
 
     /// Cancels the remaining delay of the queued commands.
@@ -302,7 +302,7 @@ impl<W: Waiter> Proposer<W> {
         loop {
             let wait = {
                 let mut queue = self.lock();
-                queue.is_pipelining = linger.pipelining().is_some();
+                queue.serial_commit_time = linger.serial_commit_time();
                 let paced = match pace.depth {
                     1 => linger.wait(queue.load()),
                     _ => spaced.filter(|until| Instant::now() < *until),

@@ -108,6 +108,14 @@ impl Linger {
         })
     }
 
+    /// Returns the shortest recent duration of a batch, or `None` if batches overlap.
+    pub(crate) fn serial_commit_time(&self) -> Option<Duration> {
+        match self.pipelining() {
+            Some(_) => None,
+            None => Some(self.fastest),
+        }
+    }
+
     /// Returns the weight that ends a wait.
     pub(crate) fn enough(&self) -> usize {
         self.target().unwrap_or(1)
