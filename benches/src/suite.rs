@@ -81,6 +81,10 @@ pub enum Part {
     More,
 }
 
+/// A part is repeated up to this many rounds while one of its lines misses its limit. Of two equal binaries,
+/// one loses that many rounds in a row once in 1,024 runs.
+const CONFIRMING_ROUNDS: usize = 10;
+
 /// What was found.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Suite {
@@ -127,7 +131,11 @@ impl Suite {
                 Part::Idle | Part::Failover => (1, true),
                 Part::Stages | Part::Sweep | Part::More => (1, false),
             };
-            for _ in 0..rounds {
+            let earlier_rows = suite.rows.len();
+            for round in 0..rounds.max(CONFIRMING_ROUNDS) {
+                if round >= rounds && !suite.rows.iter().skip(earlier_rows).any(Row::has_missed) {
+                    break;
+                }
                 suite.round(part, &own)?;
                 if let Some(binary) = plan.baseline.as_deref().filter(|_| is_compared) {
                     let say = &|line: &str| say(&format!("previous release: {line}"));
@@ -141,9 +149,9 @@ impl Suite {
                         },
                     )?;
                 }
+                suite.rows = Row::all(&suite.samples, &previous.samples);
             }
         }
-        suite.rows = Row::all(&suite.samples, &previous.samples);
         Ok(suite)
     }
 

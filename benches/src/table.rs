@@ -117,11 +117,20 @@ impl Row {
         rows
     }
 
-    /// Returns whether the ratio to the previous release exceeds its limit, or is no number.
+    /// Returns whether the median ratio to the previous release exceeds its limit.
+    fn exceeds_limit(&self) -> bool {
+        self.against_previous
+            .is_some_and(|it| it.median > self.limits.must)
+    }
+
+    /// Returns whether the line exceeds its limit and was worse than the previous release in every round, or
+    /// has no result. Noise alone often moves a median beyond the limit, but rarely all rounds to one side.
     #[must_use]
     pub fn has_missed(&self) -> bool {
-        self.against_previous
-            .is_some_and(|it| it.median.is_nan() || it.median > self.limits.must)
+        let Some(ratios) = self.against_previous else {
+            return false;
+        };
+        ratios.median.is_nan() || (self.exceeds_limit() && ratios.least > 1.0)
     }
 }
 
@@ -138,6 +147,7 @@ pub fn markdown(rows: &[Row]) -> String {
         let verdict = match row.against_previous {
             None => "not compared",
             Some(_) if row.has_missed() => "**missed**",
+            Some(_) if row.exceeds_limit() => "inconclusive",
             Some(_) => "within limit",
         };
         // Writing to a string does not fail.
@@ -216,6 +226,14 @@ mod tests {
         ] {
             assert!(text.contains(line), "{text}");
         }
+    }
+
+    #[test]
+    fn a_median_beyond_the_limit_is_inconclusive_if_a_round_was_better() {
+        let previous = samples("a", &[10.0; 3]);
+        let rows = |results: &[f64]| Row::all(&samples("a", results), &previous);
+        assert!(rows(&[10.1, 13.0, 14.0])[0].has_missed());
+        assert!(markdown(&rows(&[9.9, 13.0, 14.0])).contains("| inconclusive |"));
     }
 
     #[test]

@@ -130,10 +130,13 @@ impl Suite {
             rate_per_s: Some(1_000.0),
             ..with_pairs("1000 msg/s", 10)
         };
-        let pairs = Workload {
+        let mut pairs = Workload {
             rate_per_s: Some(f64::from(PAIRS)),
             ..with_pairs("500 pairs", PAIRS)
         };
+        // With all publishers on one node, that node is most likely to delay messages to batch them.
+        pairs.publish_to.truncate(1);
+        pairs.subscribe_to.truncate(1);
         Ok(Runs {
             lone_publisher: self.measure(bench, &lone_publisher)?,
             fixed_rate: self.measure(bench, &fixed_rate)?,
