@@ -9,6 +9,7 @@ use testkit::{
     wait_until,
 };
 
+use crate::cli::commands::ask;
 use crate::harness::scene::{options, publisher, tag};
 
 const IN_TIME: Duration = Duration::from_secs(30);
@@ -44,6 +45,20 @@ async fn wait_for(cluster: &Cluster, node: NodeId, topic: &str, is_wanted: impl 
             .is_some_and(|text| is_wanted(&text))
     })
     .await;
+}
+
+#[tokio::test]
+async fn the_topics_of_a_removed_node_are_deleted() {
+    let cluster = cluster("the_topics_of_a_removed_node_are_deleted").await;
+    wait_for(&cluster, 1, "$SYS/node/3/up", |text| text == "1").await;
+    ask(cluster.admin(1), &["members", "remove", "3"]).await;
+    for topic in ["$SYS/node/3/up", "$SYS/node/3/uptime"] {
+        wait_until(topic, IN_TIME, async || {
+            value(&cluster, 1, topic).await.is_none()
+        })
+        .await;
+    }
+    wait_for(&cluster, 1, "$SYS/node/2/up", |text| text == "1").await;
 }
 
 /// Sums over all nodes, read through any node; they go on when the node that published them dies.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use codec::{ClientId, Message, MessageProperties, Qos, TopicName};
+use codec::{ClientId, Message, MessageProperties, Qos, TopicFilter, TopicName};
 use raft_store::model::command;
 use raft_store::{Command, Epoch, NodeId, Response, ShardId, encode_message};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -33,6 +33,9 @@ const PREFIX: &str = "$SYS/";
 const PUBLISHER: &str = reserved::SYS;
 /// An epoch that is newer than that of any connection with the same client ID.
 const NEVER_FENCED: Epoch = Epoch(u64::MAX);
+
+/// The most stored `up` topics that one update reads from a shard; far more than a cluster has nodes.
+const STORED_NODES_MAX: usize = 64;
 
 /// The payloads to publish, by topic.
 type Texts = BTreeMap<String, String>;
@@ -64,6 +67,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         loads.add(clock::now(), &total);
         let mut texts = Texts::new();
         describe(&broker.cluster, &nodes, &mut texts);
+        clear_removed_nodes(&broker.cluster, &mut texts);
         loads.describe(&mut texts);
         let has_changed =
             |topic: &str, text: &str| published.get(topic).is_none_or(|last| last != text);
@@ -201,6 +205,30 @@ fn describe(cluster: &Cluster, nodes: &BTreeMap<NodeId, StatisticsReply>, texts:
     for (node, statistics) in nodes {
         for (topic, text) in of_nodes(statistics) {
             add(format!("node/{node}/{topic}"), text);
+        }
+    }
+}
+
+/// Adds an empty payload, which deletes the retained value, for each topic of a node that has left the
+/// cluster. An earlier leader may have published those topics, so the stored values are consulted.
+fn clear_removed_nodes(cluster: &Cluster, texts: &mut Texts) {
+    let Ok(filter) = TopicFilter::try_from("$SYS/node/+/up") else {
+        return;
+    };
+    for shard in cluster.shards.iter() {
+        let Some(found) = shard.retained(&filter, None, STORED_NODES_MAX, u64::MAX) else {
+            continue;
+        };
+        for stored in found.messages {
+            let up_topic = stored.message.topic.as_str();
+            if texts.contains_key(up_topic) {
+                continue;
+            }
+            let prefix = up_topic.trim_end_matches("up");
+            for (topic, _) in of_nodes(&StatisticsReply::default()) {
+                texts.insert(format!("{prefix}{topic}"), String::new());
+            }
+            texts.insert(up_topic.to_owned(), String::new());
         }
     }
 }
