@@ -2,6 +2,8 @@
 
 mod rabbitmq;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -337,9 +339,18 @@ impl Ports {
     }
 }
 
-/// A port of loopback that nobody used a moment ago.
+/// Returns a free port that no earlier call has returned. The kernel may offer a port again until the broker
+/// that was given it has started.
 fn free_port() -> io::Result<SocketAddr> {
-    TcpListener::bind("127.0.0.1:0")?.local_addr()
+    thread_local! {
+        static RETURNED: RefCell<BTreeSet<u16>> = const { RefCell::new(BTreeSet::new()) };
+    }
+    loop {
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        if RETURNED.with_borrow_mut(|ports| ports.insert(address.port())) {
+            return Ok(address);
+        }
+    }
 }
 
 fn holdfast_configuration(dir: &Path, id: u16, ports: &[Ports], limits: &str) -> String {
