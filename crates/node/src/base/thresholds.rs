@@ -57,8 +57,8 @@ pub(crate) enum Threshold {
 /// The name and default of each threshold.
 const TABLE: [(Threshold, &str, usize); 19] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
-    (Threshold::TurnRecipients, "turn_recipients", 16),
-    (Threshold::PassMessages, "pass_messages", 32),
+    (Threshold::TurnRecipients, "turn_recipients", 12),
+    (Threshold::PassMessages, "pass_messages", 16),
     (Threshold::PublisherWork, "publisher_work", 1 << 18),
     (Threshold::FanOutBytes, "fan_out_bytes", 32 << 20),
     (Threshold::ReplayPageMessages, "replay_page_messages", 64),
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn an_override_changes_only_the_named_thresholds() {
         let values = parse("turn_recipients=2,broadcast_recipients=3").unwrap();
-        assert_eq!(values[..3], [3, 2, 32]);
+        assert_eq!(values[..3], [3, 2, 16]);
     }
 
     #[test]
