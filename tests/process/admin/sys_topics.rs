@@ -191,8 +191,9 @@ async fn an_idle_cluster_writes_nothing_until_a_client_subscribes() {
         let text = reader.expect_publish().await.payload;
         seconds.push(text.trim_end_matches(" seconds").parse::<u64>().unwrap());
     }
+    // The connection causes an update too, so the first value may be either old or current.
     assert!(
-        seconds.is_sorted() && seconds[3] > seconds[0] + 3,
+        seconds.is_sorted() && seconds[3] >= seconds[0] + 3,
         "{seconds:?}"
     );
 }
