@@ -363,6 +363,25 @@ fn live_messages_stop_waiting_for_a_read_beyond_the_bound_on_filters() {
 }
 
 #[test]
+fn a_read_does_not_stall_before_its_barrier() {
+    let mut tested = Tested::new(1);
+    let settle_a_minute_later = |tested: &mut Tested| {
+        tested.apply(Input::Settle { is_full: false });
+        tested.now = Timestamp::from_millis(tested.now.as_millis() + 60_000);
+        tested.apply(Input::Settle { is_full: false })
+    };
+    tested.subscribe(1, ["t".to_owned()]);
+    // A replica that lags delivers values from before the subscription.
+    assert_eq!(tested.live("t", Some(4), Qos::AtMostOnce), "");
+    assert_eq!(settle_a_minute_later(&mut tested), "");
+    let newest = vec![5];
+    assert_eq!(tested.apply(Input::ReadStarted { read: 1, newest }), "repeat 1");
+    assert_eq!(tested.live("t", Some(4), Qos::AtMostOnce), "Superseded");
+    assert_eq!(tested.live("t", Some(6), Qos::AtMostOnce), "");
+    assert_eq!(settle_a_minute_later(&mut tested), "repeat 1");
+}
+
+#[test]
 fn a_read_covers_its_values_for_a_minute_and_only_if_the_suback_waited_for_its_barrier() {
     for is_delayed in [false, true] {
         let mut tested = Tested::new(1);

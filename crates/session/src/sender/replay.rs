@@ -114,6 +114,16 @@ impl Read {
         !matches!(self.phase, Phase::Passed(_))
     }
 
+    /// Returns whether live messages wait for the stored copies of this read. Before its barriers have
+    /// completed, they wait for the SUBACK instead, which has its own deadline.
+    fn can_stall(&self) -> bool {
+        match self.phase {
+            Phase::Reading => !self.newest.is_empty(),
+            Phase::Sending(_) => true,
+            Phase::Passed(_) => false,
+        }
+    }
+
     /// Matches a message, if it may have to wait for this read or is covered by it.
     fn matching(&self, message: &StoredMessage, context: &Context<'_>) -> Option<Match<'_>> {
         let topic = &message.message.topic;
@@ -336,7 +346,7 @@ impl Sender {
             context
                 .out
                 .push(Output::Noted(Event::Reached(Bound::EarlyStall)));
-            self.unblock_live(context, |_| true);
+            self.unblock_live(context, Read::can_stall);
             return true;
         }
         let is_sent =
@@ -367,7 +377,8 @@ impl Sender {
         };
         let has_early = replay.keeps_assigned() || !replay.early.is_empty();
         // A read that fills the output has not stalled, however slow the link is.
-        let is_timed = has_early && !(is_full && replay.is_replaying);
+        let is_filling = is_full && replay.is_replaying;
+        let is_timed = has_early && !is_filling && replay.reads.iter().any(Read::can_stall);
         if !is_timed {
             replay.stalls_at = None;
         } else if replay.stalls_at.is_none() {
