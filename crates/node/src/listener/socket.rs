@@ -16,6 +16,10 @@ use crate::transport::Accepted;
 /// The owner and its group may connect.
 const SOCKET_MODE: u32 = 0o660;
 
+/// How many connections may wait to be accepted. After a failover, the clients of a node reconnect at
+/// once. The kernel lowers this number to `net.core.somaxconn`.
+const BACKLOG: i32 = 4_096;
+
 /// The idle time before the first TCP keepalive probe. It is long because probes wake mobile
 /// devices.
 const KEEPALIVE_DELAY: Duration = Duration::from_secs(300);
@@ -55,6 +59,8 @@ impl Socket {
         match bind {
             Bind::Ip(address) => {
                 let listener = TcpListener::bind(address).await?;
+                // A second `listen` replaces the backlog of 128 that `bind` has set.
+                rustix::net::listen(&listener, BACKLOG)?;
                 if let Err(error) = enable_keepalive(&listener) {
                     tracing::warn!(%address, %error, "cannot enable TCP keepalive; dead connections will be detected late");
                 }
@@ -131,5 +137,29 @@ async fn remove_stale(path: &Path) -> io::Result<()> {
             Err(error) => Err(error),
             Ok(_) => Err(in_use("another process is listening on this socket")),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn hundreds_of_connections_can_wait_to_be_accepted() {
+        let kernel_max = fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let count = kernel_max.trim().parse::<usize>().unwrap().min(300);
+        let bind = Bind::Ip("127.0.0.1:0".parse().unwrap());
+        let socket = Socket::bind(&bind).await.unwrap();
+        let Bind::Ip(address) = socket.address(&bind) else {
+            panic!("the socket has no port");
+        };
+        let mut waiting = Vec::new();
+        while waiting.len() < count {
+            let connecting =
+                tokio::time::timeout(Duration::from_secs(10), TcpStream::connect(address));
+            waiting.push(connecting.await.expect("the backlog is full").unwrap());
+        }
     }
 }
