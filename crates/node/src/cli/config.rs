@@ -103,6 +103,9 @@ pub(super) fn config(arguments: &ConfigArguments, format: OutputFormat) -> Resul
             for warning in unreadable_files::warnings(config) {
                 warn(&warning);
             }
+            if let Some(warning) = config.cluster.open_port_warning() {
+                warn(&warning);
+            }
             for sink in &config.sinks {
                 for parameter in sink.ignored_parameters() {
                     let name = &sink.name;

@@ -80,6 +80,19 @@ pub(crate) struct ClusterTls {
 }
 
 impl ClusterConfig {
+    /// Returns a warning if other hosts can use the cluster port without authenticating.
+    pub(crate) fn open_port_warning(&self) -> Option<String> {
+        let is_protected = self.tls.is_some() || self.secret_file.is_some();
+        if self.is_single_node() || is_protected || self.listen.ip().is_loopback() {
+            return None;
+        }
+        Some(format!(
+            "anyone who can reach cluster.listen ({}) controls the cluster: \
+             set [cluster.tls] or cluster.secret_file on every node",
+            self.listen
+        ))
+    }
+
     /// Returns the interval between lease heartbeats. It is short enough to tolerate several lost
     /// heartbeats per lease and to detect a dead process quickly.
     pub(crate) fn beat(&self) -> Duration {

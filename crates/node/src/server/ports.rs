@@ -49,5 +49,8 @@ pub(super) async fn bind_cluster(config: &Config) -> Result<Option<TcpListener>,
         .await
         .map_err(|error| StartError::bind("cluster.listen", address, error))?;
     tracing::info!(listener = "cluster", %address, "listening");
+    if let Some(warning) = config.cluster.open_port_warning() {
+        tracing::warn!("{warning}");
+    }
     Ok(Some(socket))
 }

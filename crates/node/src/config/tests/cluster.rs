@@ -153,3 +153,20 @@ fn cluster_tls_requires_all_three_files() {
         );
     }
 }
+
+#[test]
+fn an_exposed_cluster_port_without_authentication_causes_a_warning() {
+    let warning = |keys: &str| {
+        let text =
+            format!("[node]\nid = 1\n[cluster]\npeers = [\"1@a:1\", \"2@b:1\", \"3@c:1\"]\n{keys}");
+        config(&text).cluster.open_port_warning()
+    };
+    assert!(warning("").unwrap().contains("0.0.0.0:7400"));
+    assert_eq!(warning("listen = \"127.0.0.1:1\""), None);
+    assert_eq!(warning("secret_file = \"/s\""), None);
+    assert_eq!(
+        warning("[cluster.tls]\ncert = \"/c\"\nkey = \"/k\"\nca = \"/a\""),
+        None
+    );
+    assert_eq!(config("").cluster.open_port_warning(), None);
+}
