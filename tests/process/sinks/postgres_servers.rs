@@ -293,6 +293,36 @@ async fn rows_wait_for_a_missing_partition() {
 }
 
 #[tokio::test]
+async fn a_row_without_a_partition_costs_no_other_row_of_its_batch() {
+    let name = "a_row_without_a_partition_costs_no_other_row_of_its_batch";
+    let database = Postgres::with_database().await;
+    let table = "SET ROLE holdfast; CREATE TABLE mqtt_messages (stream text, position bigint,
+        received_at timestamptz, topic text, payload bytea, qos smallint, retain boolean,
+        client_id text, username text, properties jsonb) PARTITION BY LIST (topic);
+        CREATE TABLE a PARTITION OF mqtt_messages FOR VALUES IN ('sensors/a')";
+    database.query(table).await;
+    let sink = database.sink(database.address(), "sensors/#");
+    let cluster = Cluster::start(name, with_sink(1, &sink)).await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    let at_qos_0 = |topic, payload| Sent::new(topic, payload, Qos::AtMostOnce).packet(1, false);
+    wait_until("the sink takes QoS 0 messages", READY_WITHIN, async || {
+        source.send(&at_qos_0("sensors/a", "early")).await;
+        database.count("mqtt_messages").await > 0
+    })
+    .await;
+    for number in 0..200 {
+        let topic = if number == 100 {
+            "sensors/b"
+        } else {
+            "sensors/a"
+        };
+        source.send(&at_qos_0(topic, "burst")).await;
+    }
+    wait_for_rows(&database, "mqtt_messages WHERE payload = 'burst'", 199).await;
+    assert_eq!(database.count("mqtt_messages_rejects").await, 1);
+}
+
+#[tokio::test]
 async fn rows_that_the_database_has_lost_are_reported_once() {
     let name = "rows_that_the_database_has_lost_are_reported_once";
     let database = Postgres::with_database().await;

@@ -2,11 +2,16 @@
 //!
 //! Invariant: every full batch that succeeds raises the limit, so a stall that has ended leaves no trace.
 
+/// How often a batch is repeated as it is if its size is an unlikely cause. The retries take 7.5 s.
+const UNLIKELY_REPEATS: u32 = 4;
+
 /// What a failed write shows about the size of its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SizeHint {
     /// The destination has not examined the batch.
     Unrelated,
+    /// The destination is probably busy, unless the error persists.
+    Unlikely,
     /// The error can have many causes, such as the size or one of the messages.
     Possible,
     /// The batch was too slow or too large.
@@ -19,6 +24,8 @@ pub(super) struct BatchLimit {
     limit: Option<usize>,
     /// The size of the last batch that has failed.
     failed: usize,
+    /// The number of failures since the last success.
+    failures: u32,
 }
 
 impl BatchLimit {
@@ -29,7 +36,9 @@ impl BatchLimit {
     /// Records that a batch of `len` messages has failed. Unless its size is the likely cause, a batch is
     /// repeated once as it is, so that a webhook can recognize it by its key.
     pub(super) fn record_failure(&mut self, len: usize, hint: SizeHint) {
-        if hint == SizeHint::Unrelated {
+        self.failures = self.failures.saturating_add(1);
+        let is_busy = hint == SizeHint::Unlikely && self.failures < UNLIKELY_REPEATS;
+        if hint == SizeHint::Unrelated || is_busy {
             return;
         }
         if hint == SizeHint::Likely || self.failed > 0 {
@@ -41,6 +50,7 @@ impl BatchLimit {
     /// Records that a batch of `len` messages has succeeded. The limit grows slowly toward the size that
     /// has failed, and doubles once that size has succeeded.
     pub(super) fn record_success(&mut self, len: usize) {
+        self.failures = 0;
         if len >= self.failed {
             self.failed = 0;
         }
@@ -88,6 +98,20 @@ mod tests {
             let is_large = |len: &usize| *len >= capacity / 2;
             assert!(sizes.len() > 70 && sizes.iter().all(is_large), "{sizes:?}");
         }
+    }
+
+    #[test]
+    fn a_busy_destination_shrinks_a_batch_only_if_nothing_succeeds() {
+        let mut limit = BatchLimit::default();
+        for _ in 0..10 {
+            limit.record_success(16);
+            for _ in 0..UNLIKELY_REPEATS {
+                limit.record_failure(16, SizeHint::Unlikely);
+            }
+            assert_eq!(limit.within(16), 16);
+        }
+        limit.record_failure(16, SizeHint::Unlikely);
+        assert_eq!(limit.within(16), 8);
     }
 
     #[test]

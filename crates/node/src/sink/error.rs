@@ -80,12 +80,21 @@ impl SinkError {
         self.reported().is_some_and(rejects_row)
     }
 
+    /// Returns whether one of the rows has no partition, which an operator may still create.
+    pub(super) fn lacks_partition(&self) -> bool {
+        self.reported().is_some_and(lacks_partition)
+    }
+
     /// Returns whether the size of a batch can explain why it has failed.
     pub(super) fn size_hint(&self) -> SizeHint {
         match self {
             Self::Timeout(_) => SizeHint::Likely,
             Self::Status { status, .. } => match status.as_u16() {
                 408 | 413 | 504 => SizeHint::Likely,
+                // Smaller batches would need more requests, and so exceed a rate limit even further.
+                429 => SizeHint::Unrelated,
+                // nginx reports its rate limit in this way, and some platforms report a timeout.
+                503 => SizeHint::Unlikely,
                 // One message can cause any status, and is found only in a batch of its own.
                 _ => SizeHint::Possible,
             },

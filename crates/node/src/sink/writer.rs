@@ -377,7 +377,7 @@ impl<'a> Writer<'a> {
                         .add_written(&self.sink.name, written.new);
                     written
                 }
-                Err(error) if !error.is_rejection() => {
+                Err(error) if !error.is_rejection() && !error.lacks_partition() => {
                     let hint = error.size_hint();
                     retry.batch_limit.record_failure(part.len(), hint);
                     self.report_failing(part);
@@ -394,6 +394,10 @@ impl<'a> Writer<'a> {
                 }
                 Err(error) => {
                     self.report_failing(part);
+                    // Only a queued message can wait for its partition.
+                    if error.lacks_partition() && last.position.is_some() {
+                        return Err(error);
+                    }
                     self.dead_letter(destination, last, error).await?
                 }
             };
