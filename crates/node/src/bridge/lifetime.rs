@@ -26,11 +26,12 @@ impl Lifetime {
         self.0
     }
 
-    /// Sets the Message Expiry Interval to the remaining time, rounded up [MQTT-3.3.2-6].
+    /// Sets the Message Expiry Interval to the remaining time, rounded up [MQTT-3.3.2-6]. The interval
+    /// is at least one second, because Mosquitto never expires a message whose interval is 0.
     pub(super) fn update(self, publish: &mut Publish, now: Instant) {
         if let Some(expires_at) = self.0 {
             let remaining = expires_at.saturating_duration_since(now);
-            let remaining_s = remaining.as_millis().div_ceil(1_000);
+            let remaining_s = remaining.as_millis().div_ceil(1_000).max(1);
             publish.properties.message_expiry_interval =
                 Some(u32::try_from(remaining_s).unwrap_or(u32::MAX));
         }
