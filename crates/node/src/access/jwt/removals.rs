@@ -1,48 +1,82 @@
-//! Decides when a key that the identity provider no longer publishes is removed. It performs no I/O.
+//! Decides when a key of the identity provider is removed, or restored. It performs no I/O.
 //!
-//! Removing a key disconnects its clients, and a response may come from a cache or a replica that
-//! predates the key. A key is therefore removed only if a later response lacks it too.
+//! A response may come from a stale cache or replica. It can lack the newest key, whose removal would
+//! disconnect its clients, and it can have a key that was revoked. Both changes therefore take effect only
+//! if a later response agrees. A key that this node has never stored is added immediately.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::key_set::{self, KEYS_MAX};
 use super::provider::Published;
 use crate::access::credentials::Fingerprint;
 
-/// The stored keys that the last response to this node lacked, each with the time from which
-/// another such response removes it. There are at most [`KEYS_MAX`].
+/// The most keys that a node recognizes, whether they are still stored or not.
+const KNOWN_MAX: usize = 2 * KEYS_MAX;
+
+/// What this node has observed of the provider's keys.
 #[derive(Debug, Default)]
-pub(crate) struct Removals(Vec<(Fingerprint, Instant)>);
+pub(crate) struct Removals {
+    /// The changes that the last response proposed, each with the time from which another response
+    /// confirms it.
+    pending: Vec<(Change, Instant)>,
+    /// The keys that have been stored, with the most recent last.
+    known: VecDeque<Fingerprint>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    Remove(Fingerprint),
+    Restore(Fingerprint),
+}
 
 impl Removals {
-    /// Records a response, and returns the key set that replaces `stored`: the published keys, and
-    /// the stored ones whose removal is not confirmed yet.
-    pub(crate) fn merge(&mut self, stored: &str, published: &Published, now: Instant) -> String {
-        let (stored, mut listed) = (key_set::entries(stored), key_set::entries(&published.keys));
-        let earlier = std::mem::take(&mut self.0);
-        let mut kept = Vec::new();
-        for (jwk, key) in &stored {
-            if listed.iter().any(|(_, other)| other == key) {
-                continue;
+    /// Records a key set that the cluster stores.
+    pub(crate) fn record_stored(&mut self, stored: &str) {
+        for (_, key) in key_set::entries(stored) {
+            self.known.retain(|other| *other != key);
+            self.known.push_back(key);
+            if self.known.len() > KNOWN_MAX {
+                self.known.pop_front();
             }
-            let due = match earlier.iter().find(|(other, _)| other == key) {
+        }
+    }
+
+    /// Records a response, and returns the key set that replaces `stored`: the published keys, apart
+    /// from the changes that are not confirmed yet.
+    pub(crate) fn merge(&mut self, stored: &str, published: &Published, now: Instant) -> String {
+        self.record_stored(stored);
+        let (stored, listed) = (key_set::entries(stored), key_set::entries(&published.keys));
+        let earlier = std::mem::take(&mut self.pending);
+        let mut confirm = |change: Change| {
+            let due = match earlier.iter().find(|(other, _)| *other == change) {
                 Some((_, due)) => *due,
                 None => now + published.confirmation_delay,
             };
-            self.0.push((*key, due));
-            if now < due {
+            self.pending.push((change, due));
+            due <= now
+        };
+        let (mut kept, mut added) = (Vec::new(), Vec::new());
+        for (jwk, key) in &stored {
+            let is_listed = listed.iter().any(|(_, other)| other == key);
+            if !is_listed && !confirm(Change::Remove(*key)) {
                 kept.push(jwk.clone());
             }
         }
+        for (jwk, key) in listed {
+            if stored.iter().any(|(_, other)| *other == key) {
+                kept.push(jwk);
+            } else if !self.known.contains(&key) || confirm(Change::Restore(key)) {
+                added.push(jwk);
+            }
+        }
         // If there are too many keys, new ones wait until the removals are confirmed.
-        listed.sort_by_key(|(_, key)| !stored.iter().any(|(_, other)| other == key));
-        kept.extend(listed.into_iter().map(|(jwk, _)| jwk));
-        key_set::stored_form(kept.into_iter().take(KEYS_MAX))
+        key_set::stored_form(kept.into_iter().chain(added).take(KEYS_MAX))
     }
 
-    /// Returns the time from the response at `now` until another one can confirm a removal.
+    /// Returns the time from the response at `now` until another one can confirm a change.
     pub(crate) fn next_delay(&self, now: Instant) -> Option<Duration> {
-        let pending = self.0.iter().filter(|(_, due)| *due > now);
+        let pending = self.pending.iter().filter(|(_, due)| *due > now);
         pending.map(|(_, due)| due.duration_since(now)).min()
     }
 }
@@ -95,6 +129,30 @@ mod tests {
             assert_eq!(removals.merge(&both, &response, now), both);
             now += DELAY;
         }
+    }
+
+    #[test]
+    fn a_removed_key_is_restored_only_by_two_consecutive_responses() {
+        let (mut removals, mut now) = (Removals::default(), Instant::now());
+        removals.record_stored(&set([1, 2]));
+        for response in [published([1, 2]), published([2]), published([1, 2])] {
+            assert_eq!(removals.merge(&set([2]), &response, now), set([2]));
+            now += DELAY;
+        }
+        assert_eq!(
+            removals.merge(&set([2]), &published([1, 2]), now),
+            set([1, 2])
+        );
+    }
+
+    #[test]
+    fn the_keys_that_were_removed_first_are_forgotten() {
+        let mut removals = Removals::default();
+        for key in 0..=200 {
+            removals.record_stored(&set([key]));
+        }
+        let merged = removals.merge(&set([200]), &published([0, 1, 200]), Instant::now());
+        assert_eq!(merged, set([0, 200]));
     }
 
     #[test]
