@@ -87,6 +87,9 @@ async fn retained_and_plain_messages_on_one_topic_stay_in_order() {
             options,
         )
         .await;
+        // The responses of a group must not count as those of the topic's shard.
+        let mut worker = publisher(&cluster, 1, "worker", V5).await;
+        worker.subscribe("$share/g/t/#", Qos::AtLeastOnce).await;
         let mut hubs = Vec::new();
         for (node, qos) in [(2, Qos::AtMostOnce), (3, Qos::ExactlyOnce)] {
             for options in both_kinds(&node.to_string()) {
@@ -270,5 +273,27 @@ async fn a_full_queue_in_any_shard_rejects_a_retained_message() {
             number >= 2,
             "{topic}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_value_beyond_the_retained_limit_is_acknowledged_if_a_group_matches() {
+    let name = "a_value_beyond_the_retained_limit_is_acknowledged_if_a_group_matches";
+    let options = ClusterOptions {
+        nodes: 1,
+        limits: "retained_max = 20",
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let mut worker = publisher(&cluster, 1, "worker", V5).await;
+    worker.subscribe("$share/g/t/#", Qos::AtLeastOnce).await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    for id in 1..=40 {
+        let value = Sent::new(&format!("t/{id}"), "x", Qos::AtLeastOnce).retained();
+        source.send(&value.packet(id, false)).await;
+    }
+    for id in 1..=40 {
+        let is_rejected = source.expect_puback(id).await == ReasonCode::QuotaExceeded;
+        assert_eq!(is_rejected, id > 20, "{id}");
     }
 }

@@ -44,10 +44,11 @@ impl Connection {
         for node in mem::take(&mut routes.nodes) {
             self.wait_if_full(Destination::Subscribers(node));
         }
+        let groups_tag = packet_id.map(|_| self.tag());
         if let Some(packet_id) = packet_id.filter(|_| self.is_recorded(qos)) {
             self.log_exactly_once(tag, packet_id, message, routes.shared, logging);
         } else {
-            awaited += self.send_shared(&message, routes.shared, packet_id.map(|_| tag));
+            awaited += self.send_shared(&message, routes.shared, groups_tag);
             let command = Command::Publish(command::Publish {
                 client_id: self.client.client_id.clone(),
                 epoch: self.client.epoch,
@@ -59,6 +60,7 @@ impl Connection {
         }
         if let Some(packet_id) = packet_id {
             self.publishes.begin(PendingPublish {
+                groups_tag,
                 bytes,
                 awaited,
                 matched,

@@ -54,6 +54,9 @@ pub(super) struct PendingPublishes {
 pub(super) struct PendingPublish {
     /// Tag that matches responses to this PUBLISH.
     pub(super) tag: u64,
+    /// Tag of the responses of groups, which follows `tag`. It differs because such a response does not
+    /// show that the shards on the message's own route have committed the message.
+    pub(super) groups_tag: Option<u64>,
     /// Packet Identifier of the PUBLISH.
     pub(super) packet_id: PacketId,
     /// QoS of the PUBLISH, 1 or 2.
@@ -171,6 +174,7 @@ impl PendingPublish {
     pub(super) fn new(tag: u64, packet_id: PacketId, qos: Qos) -> Self {
         Self {
             tag,
+            groups_tag: None,
             packet_id,
             qos,
             bytes: 0,
@@ -337,13 +341,15 @@ impl PendingPublishes {
         ))
     }
 
-    /// Returns the PUBLISH with this tag.
+    /// Returns the PUBLISH that a response with this tag belongs to.
     pub(super) fn find(&mut self, tag: u64) -> Option<&mut PendingPublish> {
-        let index = self
-            .publishes
-            .binary_search_by_key(&tag, |publish| publish.tag)
-            .ok()?;
-        self.publishes.get_mut(index)
+        let after = self.publishes.partition_point(|publish| publish.tag <= tag);
+        let publish = self.publishes.get_mut(after.checked_sub(1)?)?;
+        if publish.tag == tag || publish.groups_tag == Some(tag) {
+            Some(publish)
+        } else {
+            None
+        }
     }
 }
 

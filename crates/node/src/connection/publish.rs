@@ -179,7 +179,8 @@ impl Connection {
         let (tag, bytes) = (self.tag(), in_flight_bytes(message, &routes));
         self.propose_to_shards(tag, message, &routes.shards, retained_version);
         let (receipts, here) = self.send_live(message, &routes.nodes, Some(tag), retained_version);
-        let groups = self.send_shared(message, routes.shared, Some(tag));
+        let groups_tag = Some(self.tag());
+        let groups = self.send_shared(message, routes.shared, groups_tag);
         let shard_count = u32::try_from(routes.shards.len()).unwrap_or(u32::MAX);
         self.publishes.begin(PendingPublish {
             bytes,
@@ -187,6 +188,7 @@ impl Connection {
                 .saturating_add(receipts)
                 .saturating_add(here.is_held.into())
                 .saturating_add(groups),
+            groups_tag,
             is_held: here.is_held,
             matched: here.is_matched,
             ..PendingPublish::new(tag, packet_id, message.qos)
