@@ -10,7 +10,7 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass}
 
 use super::retained_order::both_kinds;
 use crate::harness::exchange::{Sent, publishes, take, texts};
-use crate::harness::scene::{options, payloads, publish_all, publisher, sharded};
+use crate::harness::scene::{all_of, options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 
@@ -296,4 +296,34 @@ async fn a_value_beyond_the_retained_limit_is_acknowledged_if_a_group_matches() 
         let is_rejected = source.expect_puback(id).await == ReasonCode::QuotaExceeded;
         assert_eq!(is_rejected, id > 20, "{id}");
     }
+}
+
+#[tokio::test]
+async fn a_slow_subscriber_on_another_node_slows_the_publishers_of_retained_values() {
+    let name = "a_slow_subscriber_on_another_node_slows_the_publishers_of_retained_values";
+    let options = ClusterOptions {
+        limits: "queue_max_messages = 1000",
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let (leader, follower, _) = roles(&cluster).await;
+    let hub = ConnectOptions::transient("hub", V5).receive_maximum(1);
+    let mut hub = subscriber(&cluster, leader, &hub, Qos::AtLeastOnce).await;
+    let mut devices = Vec::new();
+    for name in payloads("t/device", 0..20) {
+        let mut device = publisher(&cluster, follower, &name, V5).await;
+        devices.push(async move {
+            for id in 1..=100 {
+                let value = Sent::new(&name, id.to_string(), Qos::AtLeastOnce).retained();
+                value.publish(&mut device, id).await;
+            }
+        });
+    }
+    let read_slowly = async {
+        for _ in 0..2_000 {
+            assert_eq!(take(&mut hub, 1).await.len(), 1);
+            let_pass(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::join!(all_of(devices), read_slowly);
 }

@@ -321,6 +321,15 @@ impl Connection {
         let (local, gate) = (&self.local, &mut self.gate);
         gate.waits_for
             .take_if(|destination| !local.is_full(*destination, &self.client.client_id));
+        // Such a message reaches other nodes through a log, so no receipt can delay its acknowledgement.
+        let next = self.wire.peek();
+        let may_use_log =
+            next.is_retained_publish() || next.publish_qos() == Some(Qos::ExactlyOnce);
+        if may_use_log && gate.waits_for.is_none() {
+            gate.waits_for = local
+                .pausing_node(&self.client.client_id)
+                .map(Destination::Subscribers);
+        }
         let peer = local.overfull_peer().map(Destination::Peer);
         match gate.waits_for {
             Some(Destination::Shard(_) | Destination::Peer(_)) => (gate.waits_for, None),

@@ -1,7 +1,5 @@
 //! Publishes a message in the log of its topic's shard, whose entry stores and delivers it.
 
-use std::mem;
-
 use codec::{Message, PacketId, Qos};
 use raft_store::model::command::{self, Logging, Targets};
 use raft_store::{Command, ShardId};
@@ -11,7 +9,6 @@ use crate::connection::pending::{PendingPublish, in_flight_bytes};
 use crate::connection::route_choice::Route;
 use crate::connection::routing::Accepted;
 use crate::connection::session_store::SessionStore;
-use crate::delivery::incarnation::Destination;
 use crate::delivery::outbox_targets;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::SharedRoute;
@@ -22,7 +19,7 @@ impl Connection {
         let Accepted {
             packet_id,
             message,
-            mut routes,
+            routes,
             ..
         } = accepted;
         self.storing.newest = None;
@@ -41,9 +38,6 @@ impl Connection {
         let matched = self.has_unreported_match(&message, &routes, shard);
         let mut awaited = 1 + u32::from(self.routing.choice.is_forwarded(qos));
         self.routing.choice.begin(tag, &message, route, 1);
-        for node in mem::take(&mut routes.nodes) {
-            self.wait_if_full(Destination::Subscribers(node));
-        }
         let groups_tag = packet_id.map(|_| self.tag());
         if let Some(packet_id) = packet_id.filter(|_| self.is_recorded(qos)) {
             self.log_exactly_once(tag, packet_id, message, routes.shared, logging);

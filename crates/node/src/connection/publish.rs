@@ -345,9 +345,6 @@ impl Connection {
         let nodes = outbox_targets::incarnations(&self.local, &routes.nodes);
         let shared = outbox_targets::shared_targets(&self.local, routes.shared, Qos::ExactlyOnce);
         let matched = !routes.shards.is_empty() || !nodes.is_empty() || !shared.is_empty();
-        for node in routes.nodes {
-            self.wait_if_full(Destination::Subscribers(node));
-        }
         let command = Command::ReceiveExactlyOnce(command::ReceiveExactlyOnce {
             client_id: self.client.client_id.clone(),
             epoch: self.client.epoch,

@@ -163,6 +163,18 @@ impl LocalIncarnation {
         }
     }
 
+    /// Returns a node whose subscribers have paused a publisher.
+    pub(crate) fn pausing_node(&self, publisher: &ClientId) -> Option<NodeId> {
+        if self.registry.debts.paused.contains(publisher) {
+            return Some(self.id.node);
+        }
+        let links = self.links.all();
+        let (peer, _) = links
+            .iter()
+            .find(|(_, link)| link.paused.contains(publisher))?;
+        Some(*peer)
+    }
+
     /// Returns a peer whose queue is so large that all publishers must pause, regardless of their
     /// destination.
     pub(crate) fn overfull_peer(&self) -> Option<NodeId> {

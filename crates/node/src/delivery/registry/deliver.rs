@@ -55,7 +55,12 @@ impl Progress {
     }
 
     /// Passes a hold on to the slowest recipient, or releases it if none lags.
-    fn finish(self, hold: Hold) {
+    fn finish(self, mut hold: Hold) {
+        if self.lagging.is_some()
+            && let Hold::Debt(debt) = &mut hold
+        {
+            debt.pause_publisher();
+        }
         let unheld = match self.lagging {
             Some(lagging) => lagging.hold(hold).err(),
             None => Some(hold),
