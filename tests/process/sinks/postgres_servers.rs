@@ -4,17 +4,19 @@ use std::fs;
 use std::net::TcpListener;
 use std::process::Command;
 
+use codec::Qos;
 use testkit::pgbouncer::PgBouncer;
 use testkit::ports::Port;
 use testkit::postgres::Postgres;
 use testkit::{Cluster, wait_until};
 
 use super::{
-    IN_TIME, publish, wait_for_alert, wait_for_error, wait_for_rows, wait_for_status,
+    IN_TIME, V5, publish, wait_for_alert, wait_for_error, wait_for_rows, wait_for_status,
     wait_until_written, with_sink, written,
 };
+use crate::harness::exchange::Sent;
 use crate::harness::operator::command;
-use crate::harness::scene::payloads;
+use crate::harness::scene::{payloads, publisher};
 
 /// Returns a sink whose name is also its table.
 fn sink(database: &Postgres, name: &str, url: &str) -> String {
@@ -305,7 +307,7 @@ async fn a_row_without_a_partition_costs_no_other_row_of_its_batch() {
     let cluster = Cluster::start(name, with_sink(1, &sink)).await;
     let mut source = publisher(&cluster, 1, "source", V5).await;
     let at_qos_0 = |topic, payload| Sent::new(topic, payload, Qos::AtMostOnce).packet(1, false);
-    wait_until("the sink takes QoS 0 messages", READY_WITHIN, async || {
+    wait_until("the sink takes QoS 0 messages", IN_TIME, async || {
         source.send(&at_qos_0("sensors/a", "early")).await;
         database.count("mqtt_messages").await > 0
     })

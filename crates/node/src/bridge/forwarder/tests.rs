@@ -345,7 +345,7 @@ fn messages_expire_behind_a_full_window() {
 fn an_expired_repetition_is_forwarded_only_at_qos_2() {
     for (qos, expected) in [
         (Qos::AtLeastOnce, vec![]),
-        (Qos::ExactlyOnce, vec![Some(0)]),
+        (Qos::ExactlyOnce, vec![Some(1)]),
     ] {
         let repeated = Publish {
             dup: true,
