@@ -60,6 +60,9 @@ pub(crate) async fn accept(
         Ok(negotiated) => negotiated,
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
+    if wire.decoder.is_bridge() {
+        negotiated.limit_window_of_bridge();
+    }
     let policy = arrival
         .current_policy(&broker, login::claimed(connect))
         .await;

@@ -25,6 +25,8 @@ use crate::transport::Origin;
 
 /// The largest Maximum Packet Size that paho-mqtt accepts.
 const ANNOUNCED_BYTES_MAX: u32 = 268_435_455;
+/// Mosquitto's default `max_inflight_messages`.
+const BRIDGE_RECEIVE_MAXIMUM: u16 = 20;
 
 /// The parameters requested in CONNECT, limited by this node's configuration.
 pub(super) struct Negotiated {
@@ -95,6 +97,12 @@ impl Negotiated {
             broker.resources.admit_session(&negotiated.client_id)?;
         }
         Ok(negotiated)
+    }
+
+    /// Limits the window of an MQTT 3 bridge, which cannot state its Receive Maximum. Mosquitto
+    /// acknowledges the QoS 2 messages beyond its limit, but discards them.
+    pub(super) fn limit_window_of_bridge(&mut self) {
+        self.receive_maximum = self.receive_maximum.min(BRIDGE_RECEIVE_MAXIMUM);
     }
 
     /// Returns the identity from enhanced authentication, which re-authentication must match.
