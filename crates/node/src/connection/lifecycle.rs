@@ -14,12 +14,13 @@ use raft_store::{Ending, NodeId};
 use super::Connection;
 use crate::connection::end::End;
 use crate::connection::retained::save_final_positions;
+use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mail::Mail;
 use crate::delivery::mailbox::{Mailbox, drain};
 use crate::delivery::peer_stream::Sent;
 use crate::delivery::recent_disconnects;
-use crate::metrics::causes::CloseCause;
+use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 
 /// Maximum number of reads, 64 KiB each, spent searching for the DISCONNECT of a client that was
@@ -56,6 +57,7 @@ impl Connection {
         self.local.registry.close(self.client.holder.connection);
         self.gate.ticket = None;
         self.session_store.leave(&self.local);
+        self.count_unsent(&end);
         for piece in self.extract_mail() {
             self.retained.record_late_barrier(&piece);
         }
@@ -100,6 +102,23 @@ impl Connection {
             wire.close().await;
         };
         tokio::join!(closed, recorded);
+    }
+
+    /// Counts the messages that are lost with a transient session.
+    fn count_unsent(&mut self, end: &End) {
+        if let SessionStore::Hosted(_) = self.session_store {
+            return;
+        }
+        self.report_backlog();
+        let cause = if end.cause() == CloseCause::Overload {
+            LossCause::QueueFull
+        } else {
+            LossCause::SessionEnded
+        };
+        let unsent = self.mailbox.unsent().messages;
+        if unsent > 0 {
+            count::dropped_many(cause, u64::try_from(unsent).unwrap_or(u64::MAX));
+        }
     }
 
     /// Passes on the client's last messages and acknowledgements, and leaves its groups.
@@ -148,9 +167,8 @@ impl Connection {
             }
         ) {
             for _ in 0..READS_MAX {
-                let had = self.wire.input.len();
                 self.wire.read_available();
-                let has_more = self.wire.input.len() > had;
+                let had = self.wire.input.len();
                 while let Ok(Some(packet)) = self.wire.decode() {
                     if let Packet::Disconnect(disconnect) = packet
                         && disconnect.reason_code == ReasonCode::Success
@@ -161,7 +179,7 @@ impl Connection {
                         };
                     }
                 }
-                if !has_more {
+                if self.wire.input.len() == had {
                     break;
                 }
             }
