@@ -41,7 +41,7 @@ pub(super) mod transit;
 
 pub(super) use filters::FilterRead;
 pub(super) use reads::{Barrier, ReadWait, RetainedReads};
-use reads::{EndedRead, ReadPositions};
+use reads::{EndedRead, LiveVersion, ReadPositions};
 
 /// Pages read before yielding to other tasks.
 const PAGES_PER_PASS_MAX: usize = 8;
@@ -123,14 +123,13 @@ impl Connection {
         {
             self.forget_known_versions();
         }
-        let after = after.or(self.retained.resumed);
-        let live_versions = &mut self.retained.live_versions;
-        match live_versions.get_mut(&stored.message.topic) {
-            Some(newest) => *newest = (version, after).max(*newest),
-            None => {
-                live_versions.insert(stored.message.topic.detached(), (version, after));
-            }
-        }
+        let topic = &stored.message.topic;
+        let live = LiveVersion {
+            version,
+            after: after.or(self.retained.resumed),
+            shard: self.broker.cluster.shard_of_topic(topic),
+        };
+        self.retained.record_live(topic, live);
     }
 
     /// Prunes versions that the local replica has stored, since it cannot return older ones.
@@ -146,9 +145,10 @@ impl Connection {
             .map(|shard| (shard.id(), newest(shard)))
             .collect();
         let retained = &mut self.retained;
-        retained.live_versions.retain(|topic, (version, _)| {
-            let shard = broker.cluster.shard_of_topic(topic);
-            known.get(&shard).is_none_or(|known| known < version)
+        retained.live_versions.retain(|_, live| {
+            known
+                .get(&live.shard)
+                .is_none_or(|known| *known < live.version)
         });
         retained.live_versions_max = retained.live_versions.len().saturating_mul(2);
     }

@@ -145,6 +145,10 @@ impl Machine {
         topic: &TopicName,
         version: u64,
     ) {
+        if !self.reads.contains_key(client_id) {
+            return;
+        }
+        let topic = &self.tracked_name(topic);
         let evicts = self.has(Feature::TrackedTopicEviction);
         if let Some(read) = self.reads.get_mut(client_id) {
             if evicts && !read.can_track(topic) {
@@ -202,13 +206,12 @@ impl Machine {
         effects: &mut Vec<Effect>,
     ) -> bool {
         let topic = &copy.message.topic;
-        let read = self.reads.get(client_id);
-        let wanted_from = read.and_then(|read| read.wanted_from.get(topic));
+        let wanted_from = self.wanted_from(client_id, topic);
         // A live copy raises that bound to one above its own version.
         let rank = copy
             .version
             .saturating_add(u64::from(copy.is_owed && self.has(Feature::LoggedMessages)));
-        if wanted_from.is_some_and(|from| rank < *from)
+        if wanted_from.is_some_and(|from| rank < from)
             || self.fan_outs.will_reach(client_id, topic, copy.version)
         {
             return true;
@@ -248,6 +251,7 @@ impl Machine {
     /// newer version first. An equal version is still delivered: each subscription gets its own
     /// copy.
     fn track_retained_copy(&mut self, client_id: &ClientId, topic: &TopicName, version: u64) {
+        let topic = &self.tracked_name(topic);
         if let Some(read) = self.reads.get_mut(client_id)
             && read.open > 1
             && read.wanted_from.len() < TRACKED_TOPICS_MAX

@@ -14,9 +14,11 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use codec::{ClientId, TopicFilter, TopicName};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::Machine;
 use crate::model::command::RetainedRest;
+use crate::model::feature::Feature;
 use crate::model::ids::ShardId;
 use crate::model::state::{StateKey, StateRecord};
 
@@ -27,6 +29,8 @@ pub(super) const TRACKED_TOPICS_MAX: usize = 65_536;
 /// Maximum number of topics that a session tracks while its read is paused. Beyond it, a message
 /// may be delivered both live and as retained.
 const TRACKED_TOPICS_PAUSED_MAX: usize = 1024;
+/// A longer topic is tracked by its hash, because each session stores its own copy.
+const TRACKED_TOPIC_BYTES_MAX: usize = 255;
 
 /// The versions that a session received during a read of retained messages, and the read positions.
 #[derive(Debug, Default)]
@@ -147,6 +151,27 @@ fn union_of(rests: &BTreeMap<TopicFilter, RetainedRest>) -> RetainedRest {
 }
 
 impl Machine {
+    /// Returns the name under which a read tracks a topic. A hash is padded, so that it differs from
+    /// every topic that is tracked as it is.
+    pub(super) fn tracked_name(&self, topic: &TopicName) -> TopicName {
+        let bytes = topic.as_bytes();
+        if bytes.len() <= TRACKED_TOPIC_BYTES_MAX || !self.has(Feature::HashedTrackedTopics) {
+            return topic.clone();
+        }
+        let name = format!("{:01$x}", xxh3_128(bytes), TRACKED_TOPIC_BYTES_MAX + 1);
+        TopicName::try_from(name.as_str()).unwrap_or_else(|_| topic.clone())
+    }
+
+    /// Returns the lowest version of a topic that a session's reads may still deliver.
+    pub(super) fn wanted_from(&self, client_id: &ClientId, topic: &TopicName) -> Option<u64> {
+        let tracked = &self.reads.get(client_id)?.wanted_from;
+        // A read that began below cluster version 9 has long topics as they are.
+        let found = tracked
+            .get(&self.tracked_name(topic))
+            .max(tracked.get(topic));
+        found.copied()
+    }
+
     /// Starts a read for new subscriptions. The session keeps a read position for each filter in
     /// `unread`.
     pub(super) fn begin_retained_read(&mut self, client_id: &ClientId, unread: Vec<TopicFilter>) {

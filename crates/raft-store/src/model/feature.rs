@@ -57,6 +57,8 @@ pub enum Feature {
     LoggedMessages,
     /// A takeover is complete once the former connection is recorded as closed, or fenced in its own shard.
     CompletedTakeovers,
+    /// A read of retained messages tracks a long topic by its hash.
+    HashedTrackedTopics,
 }
 
 impl Feature {
@@ -84,7 +86,8 @@ impl Feature {
             | Self::WrappedRows
             | Self::JobRules
             | Self::LoggedMessages
-            | Self::CompletedTakeovers => 9,
+            | Self::CompletedTakeovers
+            | Self::HashedTrackedTopics => 9,
         }
     }
 

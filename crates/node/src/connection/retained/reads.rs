@@ -10,6 +10,7 @@ use std::mem;
 use codec::{TopicFilter, TopicName};
 use raft_store::{Response, RetainedRest, ShardId};
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::filters::{FilterRead, Status, WaitingFilters};
 use super::pages::{PageInFlight, Round};
@@ -42,9 +43,9 @@ pub(crate) struct RetainedReads {
     precedence: Option<(Instant, u8)>,
     /// What the oldest read waits for.
     wait: ReadWait,
-    /// Newest version of each retained message that was delivered live during the reads, and the last read
-    /// whose stored copy it replaces.
-    pub(super) live_versions: BTreeMap<TopicName, (u64, Option<u64>)>,
+    /// The newest value of each topic that was delivered live during the reads. The key is the hash of the
+    /// topic, because thousands of connections may receive the same long topics.
+    pub(super) live_versions: BTreeMap<u128, LiveVersion>,
     /// Size of `live_versions` at which it is pruned against the local replicas. Set to twice the
     /// size that remains after pruning.
     pub(super) live_versions_max: usize,
@@ -57,6 +58,16 @@ pub(crate) struct RetainedReads {
     pub(super) in_flight: Option<PageInFlight>,
     /// The current share of the reads in the session's queue.
     pub(super) round: Round,
+}
+
+/// A retained value that was delivered live.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LiveVersion {
+    pub(super) version: u64,
+    /// The last read whose stored copy the value replaces.
+    pub(super) after: Option<u64>,
+    /// The shard of the value's topic.
+    pub(super) shard: ShardId,
 }
 
 /// What a read waits for.
@@ -451,8 +462,16 @@ impl RetainedReads {
     /// Returns whether the read with this tag must skip a retained copy.
     pub(super) fn is_stale(&self, tag: u64, topic: &TopicName, version: u64) -> bool {
         self.live_versions
-            .get(topic)
-            .is_some_and(|live| *live >= (version, Some(tag)))
+            .get(&xxh3_128(topic.as_bytes()))
+            .is_some_and(|live| (live.version, live.after) >= (version, Some(tag)))
+    }
+
+    pub(super) fn record_live(&mut self, topic: &TopicName, live: LiveVersion) {
+        let newest = self
+            .live_versions
+            .entry(xxh3_128(topic.as_bytes()))
+            .or_insert(live);
+        *newest = live.max(*newest);
     }
 }
 
@@ -465,6 +484,14 @@ mod tests {
 
     fn topic(text: &str) -> TopicName {
         TopicName::try_from(text).unwrap()
+    }
+
+    fn version_7(after: Option<u64>) -> LiveVersion {
+        LiveVersion {
+            version: 7,
+            after,
+            shard: ShardId::ZERO,
+        }
     }
 
     fn announce(reads: &mut RetainedReads, tag: u64, filters: &[&str]) {
@@ -500,7 +527,7 @@ mod tests {
     fn a_retained_copy_is_stale_unless_newer_than_the_live_one() {
         let mut reads = RetainedReads::default();
         start(&mut reads, 5, &["a"]);
-        reads.live_versions.insert(topic("a"), (7, Some(5)));
+        reads.record_live(&topic("a"), version_7(Some(5)));
         assert!(reads.is_stale(5, &topic("a"), 6) && reads.is_stale(5, &topic("a"), 7));
         assert!(!reads.is_stale(5, &topic("a"), 8) && !reads.is_stale(5, &topic("b"), 1));
         assert_eq!(start(&mut reads, 6, &["none"]), [6]);
@@ -514,7 +541,8 @@ mod tests {
     fn a_live_copy_replaces_the_retained_one_only_if_it_followed_the_subscribe() {
         let mut reads = RetainedReads::default();
         for (after, replaces) in [(Some(4), false), (Some(5), true), (None, false)] {
-            reads.live_versions.insert(topic("a"), (7, after));
+            reads.live_versions.clear();
+            reads.record_live(&topic("a"), version_7(after));
             assert_eq!(reads.is_stale(5, &topic("a"), 7), replaces, "{after:?}");
             assert!(reads.is_stale(5, &topic("a"), 6));
         }

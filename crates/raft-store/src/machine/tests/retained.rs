@@ -456,6 +456,35 @@ fn a_read_that_tracks_too_many_topics_costs_no_live_message() {
 }
 
 #[test]
+fn a_read_tracks_a_long_topic_by_its_hash_from_version_9() {
+    let mut tested = Tested::paged(256, 8192);
+    let epoch = tested.connect("c");
+    tested.subscribe_and_read("c", epoch, "#", Qos::AtLeastOnce, true);
+    let topics = [(8, 400), (9, 255), (9, 300)].map(|(version, bytes)| {
+        let topic = "t".repeat(bytes);
+        tested.answer(&Command::RaiseVersion { version });
+        tested.publish(message(&topic, "live", Qos::AtLeastOnce), Some(5));
+        topic
+    });
+    tested.restart();
+    let tracked = tested.machine.reads[&client("c")].wanted_from.keys();
+    assert_eq!(
+        Vec::from_iter(tracked.map(|it| it.as_bytes().len())),
+        [256, 255, 400]
+    );
+    let stale = topics.map(|topic| copy(&topic, "stale", 1));
+    deliver(&mut tested, epoch, stale.into(), false);
+    assert_eq!(delivered(&tested), 3);
+    deliver(
+        &mut tested,
+        epoch,
+        vec![copy(&"u".repeat(300), "other", 1)],
+        true,
+    );
+    assert_eq!(delivered(&tested), 4);
+}
+
+#[test]
 fn below_cluster_version_7_a_read_that_tracks_too_many_topics_refuses_live_messages() {
     let (_, live) = exceed_tracked_topics(&mut Tested::paged(256, 8192));
     assert_eq!(live, TRACKED);
