@@ -32,6 +32,8 @@ use crate::resources::overload;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of wills in one batch.
 const BATCH_MAX: usize = 256;
+/// A batch ends when its wills have this size. Their commands are small, but each copies its will.
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// How a will is retained.
 #[derive(Clone, Copy)]
@@ -86,7 +88,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
         return false;
     }
     let now = replica.leader_time();
-    let (due, is_late) = replica.with_machine(|machine| {
+    let (mut due, is_late) = replica.with_machine(|machine| {
         let due = machine.due_wills(machine.time(), BATCH_MAX);
         let is_late = due.is_empty() && !machine.due_wills(now, 1).is_empty();
         (due, is_late)
@@ -102,7 +104,9 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
     if due.is_empty() || cluster.serving().is_none() {
         return false;
     }
-    let (is_full, count) = (due.len() == BATCH_MAX, due.len());
+    let count = batch_len(due.iter().map(|will| will.message.memory_bytes()));
+    let is_full = count < due.len() || count == BATCH_MAX;
+    due.truncate(count);
     let (due, denied) = authorize(jobs, due);
     let stored = store_retained(jobs, &due).await;
     // Match under the lease, so that the table has every acknowledged subscription (G5).
@@ -150,6 +154,19 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
             false
         }
     }
+}
+
+/// Returns how many of the wills with these sizes form the next batch.
+fn batch_len(sizes: impl IntoIterator<Item = usize>) -> usize {
+    let (mut count, mut bytes) = (0, 0_usize);
+    for size in sizes {
+        count += 1;
+        bytes = bytes.saturating_add(size);
+        if bytes >= BATCH_BYTES_MAX {
+            break;
+        }
+    }
+    count
 }
 
 /// Removes the routes on which a message would be queued on disk. Returns whether there were any.
@@ -286,5 +303,17 @@ fn publish_will(
         stamp: cluster.stamp_of(&will.message, &will.client_id, || {
             will_author::user_of(will)
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_wills_form_small_batches() {
+        assert_eq!(batch_len([100; 5]), 5);
+        assert_eq!(batch_len([BATCH_BYTES_MAX / 2; 5]), 2);
+        assert_eq!(batch_len([2 * BATCH_BYTES_MAX; 5]), 1);
     }
 }

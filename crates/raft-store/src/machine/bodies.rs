@@ -41,7 +41,7 @@ pub(super) struct Bodies {
     pub(super) reader: Reader,
     cached: BTreeMap<u64, CachedBody>,
     cached_bytes: u64,
-    /// The memory that the messages added since the last save take beyond their size.
+    /// The memory that the messages added since the last save take beyond the size of their entries.
     unsaved_overhead_bytes: u64,
     /// The ID for the next body.
     pub(super) next: u64,
@@ -230,6 +230,12 @@ impl Bodies {
         NewBody { stored, reference }
     }
 
+    /// Counts a message toward the next save that is copied from the state, and so is in no entry.
+    pub(super) fn record_copy(&mut self, message: &Message) {
+        let bytes = u64::try_from(message.size()).unwrap_or(u64::MAX);
+        self.unsaved_overhead_bytes = self.unsaved_overhead_bytes.saturating_add(bytes);
+    }
+
     /// Returns whether a body has exactly one reference and no index.
     pub(super) fn is_sole(&self, id: u64) -> bool {
         id >= self.marked_from && !id.is_multiple_of(2)
@@ -414,7 +420,7 @@ impl Bodies {
         keys
     }
 
-    /// Returns the memory that the messages added since the last save take beyond their size.
+    /// Returns the memory that the messages added since the last save take beyond the size of their entries.
     pub(super) fn unsaved_overhead_bytes(&self) -> u64 {
         self.unsaved_overhead_bytes
     }

@@ -364,6 +364,7 @@ impl Machine {
         let KeptWill {
             client_id, will, ..
         } = kept;
+        self.bodies.record_copy(&will.message);
         if self.has(Feature::LoggedMessages) {
             effects.push(Effect::WillPublished {
                 client_id: client_id.clone(),
