@@ -33,6 +33,7 @@ pub(crate) mod negotiated;
 mod order;
 mod output;
 mod pending;
+mod permit_request;
 mod progress;
 mod publish;
 mod queue_overhead;

@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Connection;
 use crate::connection::end::End;
-use crate::connection::retained::ReadWait;
 
 /// How long to wait for pending acknowledgements after the client has disconnected. This bounds the
 /// delay that a slow subscriber can cause.
@@ -101,8 +100,6 @@ impl Connection {
         let local = Arc::clone(&self.local);
         let until = Instant::now() + FINAL_ACKS_TIMEOUT;
         while self.broker.cluster.liveness.lease.is_held() && !self.wire.is_unwritable {
-            // No further page is read.
-            self.retained.set_wait(ReadWait::Backlog);
             self.acknowledge_unsubscribes();
             self.acknowledge_publishes();
             self.follow_forwarding();

@@ -13,7 +13,7 @@ use raft_store::{Ending, NodeId};
 
 use super::Connection;
 use crate::connection::end::End;
-use crate::connection::retained::save_final_positions;
+use crate::connection::retained::{ReadWait, save_final_positions};
 use crate::connection::session_store::SessionStore;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mail::Mail;
@@ -94,7 +94,7 @@ impl Connection {
             let on_mail = |mail: &Mail| retained.record_late_barrier(mail);
             let completed = wait_for_requests(&local, &mailbox, requests, on_mail);
             local.ended.run_until_cancelled(completed).await;
-            save_final_positions(&client, &local, &mut retained);
+            save_final_positions(&client, &local, retained);
             client.record_closed(&broker, &local, &recorded_end);
         };
         let closed = async {
@@ -127,6 +127,8 @@ impl Connection {
             self.send_last_messages().await;
         }
         self.subscriptions.permits = None;
+        // No further page is read.
+        self.retained.set_wait(ReadWait::Backlog);
         if *end != End::IncarnationOver {
             // Propose the final acknowledgements. The shard rejects them if the epoch is stale.
             self.propose_acknowledgements(Duration::ZERO);

@@ -53,11 +53,10 @@ const LIVE_VERSIONS_MAX: usize = 1024;
 pub(super) fn save_final_positions(
     client: &Client,
     local: &LocalIncarnation,
-    reads: &mut RetainedReads,
+    reads: RetainedReads,
 ) {
     if !reads.unsaved.is_empty() {
-        let rests = mem::take(&mut reads.unsaved);
-        let command = deliver_retained(client, Vec::new(), false, rests);
+        let command = deliver_retained(client, Vec::new(), false, reads.unsaved);
         local.propose(client.shard, &command, CommandWaiter::None);
     }
 }

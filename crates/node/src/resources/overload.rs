@@ -8,6 +8,7 @@
 mod admission;
 mod connect_queue;
 mod level;
+mod page_permits;
 mod subscription_pace;
 mod subscription_permits;
 
@@ -22,6 +23,7 @@ use tokio::time::Instant;
 use self::admission::Reserve;
 use self::connect_queue::ConnectQueue;
 use self::level::{Level, Thresholds, Usage};
+use self::page_permits::PagePermits;
 use self::subscription_pace::SubscriptionPace;
 use self::subscription_permits::SubscriptionPermits;
 use crate::base::{memory, ticks};
@@ -64,6 +66,8 @@ pub(crate) struct Overload {
     pub(crate) subscriptions: SubscriptionPace,
     /// Bounds the subscriptions whose memory is not in use yet.
     pub(crate) subscription_permits: SubscriptionPermits,
+    /// Bounds the retained messages on their way to persistent sessions.
+    pub(crate) page_permits: PagePermits,
 }
 
 impl Overload {
@@ -79,6 +83,7 @@ impl Overload {
             has_many_fan_outs: AtomicBool::new(false),
             subscriptions: SubscriptionPace::default(),
             subscription_permits: SubscriptionPermits::new(),
+            page_permits: PagePermits::new(),
         };
         overload.set_limits(limits);
         overload

@@ -17,6 +17,7 @@ use crate::base::clock;
 use crate::base::thresholds::Threshold;
 use crate::connection::Connection;
 use crate::connection::end::End;
+use crate::connection::permit_request::PermitRequest;
 use crate::delivery::turn::Turn;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
@@ -123,6 +124,7 @@ pub(super) struct PageInFlight {
     /// The QoS 0 copies. They are sent after the session has saved the positions behind them, so that
     /// none is sent twice.
     at_most_once: Vec<DeferredCopy>,
+    _permit: Option<PermitRequest>,
 }
 
 #[derive(Debug)]
@@ -142,10 +144,21 @@ impl Connection {
         if !self.retained.round.admits_page(&queue) {
             return Ok(Some(ReadWait::Backlog));
         }
+        if self.awaits_page_permit() {
+            return Ok(Some(ReadWait::Permit));
+        }
         let mut page = Page::new(&queue);
         let wait = self.fill(&mut page, &queue, turn)?;
         if page.parts.is_empty() {
             return Ok(wait);
+        }
+        if self.retained.is_hosted() && self.retained.permit.is_none() {
+            let permits = &self.broker.resources.overload.page_permits;
+            self.retained.permit = Some(PermitRequest::new(permits.acquire(page.bytes)));
+            if self.awaits_page_permit() {
+                // The page is read again, so that it takes no memory meanwhile.
+                return Ok(Some(ReadWait::Permit));
+            }
         }
         // Check the policy afterward, so that it is newer than the copies.
         self.refresh_policy()?;
@@ -159,6 +172,11 @@ impl Connection {
             self.send_page(page)?;
         }
         Ok(None)
+    }
+
+    fn awaits_page_permit(&mut self) -> bool {
+        let request = self.retained.permit.as_mut();
+        request.is_some_and(|request| request.is_waiting(&self.mailbox))
     }
 
     fn queue_extent(&self) -> QueueExtent {
@@ -299,6 +317,7 @@ impl Connection {
 
     /// Sends a page through the shard of a hosted session, whose queue ends at `queue_end`.
     fn propose_page(&mut self, page: Page, queue_end: u64) {
+        let permit = self.retained.permit.take();
         let (mut queued, mut at_most_once) = (Vec::new(), Vec::new());
         for part in page.parts {
             let earlier_copies = u64::try_from(queued.len()).unwrap_or(u64::MAX);
@@ -318,7 +337,11 @@ impl Connection {
             return;
         }
         let tag = self.tag();
-        self.retained.in_flight = Some(PageInFlight { tag, at_most_once });
+        self.retained.in_flight = Some(PageInFlight {
+            tag,
+            at_most_once,
+            _permit: permit,
+        });
         self.deliver_retained(tag, queued, false);
     }
 

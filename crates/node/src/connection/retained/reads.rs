@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::filters::{FilterRead, Status, WaitingFilters};
 use super::pages::{PageInFlight, Round};
+use crate::connection::permit_request::PermitRequest;
 use crate::delivery::mail::Mail;
 
 /// The pages of a read that take effect before the client's next PUBLISH or DISCONNECT.
@@ -56,6 +57,8 @@ pub(crate) struct RetainedReads {
     pub(super) unsaved: ReadPositions,
     /// The page that awaits the response of the session's shard.
     pub(super) in_flight: Option<PageInFlight>,
+    /// The request for the next page, while the reads wait for [`ReadWait::Permit`].
+    pub(super) permit: Option<PermitRequest>,
     /// The current share of the reads in the session's queue.
     pub(super) round: Round,
 }
@@ -80,6 +83,8 @@ pub(crate) enum ReadWait {
     Turn,
     /// Older versions of its topics that are being delivered, which must be polled.
     FanOut,
+    /// The pages that other connections of this node have in flight.
+    Permit,
     /// The client, to read its output.
     Output,
     /// The client, to read or acknowledge other messages. More of those may keep arriving.
@@ -177,6 +182,9 @@ impl RetainedReads {
     /// Records what the oldest read waits for. The client's packets never wait for the client itself.
     pub(crate) fn set_wait(&mut self, wait: ReadWait) {
         self.wait = wait;
+        if wait != ReadWait::Permit {
+            self.permit = None;
+        }
         if wait.depends_on_client() {
             self.precedence = None;
         }

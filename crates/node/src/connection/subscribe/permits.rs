@@ -3,34 +3,19 @@
 //! Other clients may wait for a permit, so a connection never keeps one while it waits for its own client.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
-use std::task::{Context, Waker};
 
 use codec::PacketType;
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, MaybeDone, maybe_done};
-use parking_lot::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::task::coop::unconstrained;
 
 use crate::connection::Connection;
-
-type Request = MaybeDone<BoxFuture<'static, Option<OwnedSemaphorePermit>>>;
+use crate::connection::permit_request::PermitRequest;
 
 /// The permits of a connection that is subscribing.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(in crate::connection) struct Permits {
-    /// The request for the SUBSCRIBE at the start of the input. The mutex only makes the future `Sync`.
-    next: Mutex<Option<Request>>,
+    /// The request for the SUBSCRIBE at the start of the input.
+    next: Option<PermitRequest>,
     /// The permits of the SUBSCRIBEs that some node has yet to apply, by tag.
-    held: BTreeMap<u64, OwnedSemaphorePermit>,
-}
-
-impl fmt::Debug for Permits {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.held.fmt(formatter)
-    }
+    held: BTreeMap<u64, PermitRequest>,
 }
 
 impl Connection {
@@ -43,32 +28,24 @@ impl Connection {
             return false;
         };
         let permits = self.subscriptions.permits.get_or_insert_default();
-        let request = permits.next.get_mut().get_or_insert_with(|| {
-            let permit = self
-                .broker
-                .resources
-                .overload
-                .subscription_permits
-                .acquire(count);
-            maybe_done(unconstrained(permit).boxed())
-        });
-        let waker = Waker::from(Arc::clone(&self.mailbox));
-        request
-            .poll_unpin(&mut Context::from_waker(&waker))
-            .is_pending()
+        let shared = &self.broker.resources.overload.subscription_permits;
+        let request = permits
+            .next
+            .get_or_insert_with(|| PermitRequest::new(shared.acquire(count)));
+        request.is_waiting(&self.mailbox)
     }
 
     /// Gives up the permit of the next packet, which must wait for something else.
     pub(in crate::connection) fn cancel_permit(&mut self) {
         if let Some(permits) = &mut self.subscriptions.permits {
-            *permits.next.get_mut() = None;
+            permits.next = None;
         }
     }
 
     /// Keeps the permit of the current packet under its tag.
     pub(super) fn hold_permit(&mut self, tag: u64) {
         if let Some(permits) = &mut self.subscriptions.permits
-            && let Some(MaybeDone::Done(Some(permit))) = permits.next.get_mut().take()
+            && let Some(permit) = permits.next.take()
         {
             permits.held.insert(tag, permit);
         }
@@ -79,7 +56,7 @@ impl Connection {
             return;
         };
         permits.held.remove(&tag);
-        if permits.held.is_empty() && permits.next.get_mut().is_none() {
+        if permits.held.is_empty() && permits.next.is_none() {
             self.subscriptions.permits = None;
         }
     }
