@@ -160,3 +160,5 @@ pub use transport::per_peer::PerPeer;
 pub use transport::security::{
     PEER_SOCKETS_MAX, PeerSecret, PeerSecurity, PeerTls, incoming, refuse_peer,
 };
+#[cfg(feature = "raft")]
+pub use transport::tcp::{connect_to_any, resolve};

@@ -21,3 +21,4 @@ pub mod local_history;
 pub(crate) mod lookups;
 pub(crate) mod per_peer;
 pub mod security;
+pub(crate) mod tcp;

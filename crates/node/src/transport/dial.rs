@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
@@ -24,6 +23,8 @@ use crate::base::server_url::{BrokerUrl, UrlError};
 
 /// The timeout for connecting, including the TLS and WebSocket handshakes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The part of that time for the name lookup. A slower lookup serves the next attempt.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(18);
 /// The size of the buffer between the WebSocket and the client.
 const PIPE_BYTES: usize = 64 * 1024;
 
@@ -96,7 +97,8 @@ async fn connect(
     tls: Option<Arc<ClientConfig>>,
 ) -> Result<Box<dyn Stream>, ConnectError> {
     let host = target.host.trim_matches(['[', ']']);
-    let stream = TcpStream::connect((host, target.port)).await?;
+    let addresses = raft_store::resolve(host, target.port, LOOKUP_TIMEOUT).await?;
+    let stream = raft_store::connect_to_any(addresses).await?;
     stream.set_nodelay(true)?;
     let stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),

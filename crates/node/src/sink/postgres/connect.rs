@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rand::seq::SliceRandom as _;
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_postgres::config::{SslMode as Encryption, SslNegotiation, TargetSessionAttrs};
 use tokio_postgres::error::SqlState;
@@ -86,10 +85,9 @@ impl Connector<'_> {
     }
 
     async fn resolve(&self, name: &str, port: u16) -> Result<Vec<IpAddr>, SinkError> {
-        let found = timeout(self.timeout, lookup_host((name, port))).await;
-        let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let found = raft_store::resolve(name, port, self.timeout).await;
         let found = found.map_err(SinkError::Lookup)?;
-        Ok(found.map(|address| address.ip()).collect())
+        Ok(found.into_iter().map(|address| address.ip()).collect())
     }
 
     /// Connects with or without TLS. If `sslmode` permits both, and the server rejects the first choice,

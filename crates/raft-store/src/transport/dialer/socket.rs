@@ -6,28 +6,24 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, select_ok};
+use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::codegen::http::uri::Authority;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::transport::lookups::look_up;
 use crate::transport::security::{PeerIo, PeerSecurity};
+use crate::transport::tcp::{connect_to_any, resolve};
 
 /// How long one connection attempt waits for the name lookup. A slower lookup serves a later
 /// attempt. The timeout of `Identify` is longer, so that its error names the lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for the TCP connection and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay between the connection attempts to the addresses of one name.
-const STAGGER: Duration = Duration::from_millis(100);
 /// The connection to a peer that does not respond to pings (stopped, partitioned) is closed after
 /// twice this interval.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,23 +60,8 @@ impl HostPort {
         if let Some(at) = at.or_else(|| listed.ok()) {
             return Ok(vec![at]);
         }
-        let Self { host, port } = self.clone();
-        let found = spawn_blocking(move || look_up(&host, port, LOOKUP_TIMEOUT)).await?;
-        found.map_err(io::Error::other)
+        resolve(&self.host, self.port, LOOKUP_TIMEOUT).await
     }
-}
-
-/// Connects to the first address that accepts. `addresses` must not be empty.
-async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let attempt = |(index, at): (u32, SocketAddr)| {
-        Box::pin(async move {
-            if index > 0 {
-                sleep(STAGGER * index).await;
-            }
-            TcpStream::connect(at).await
-        })
-    };
-    Ok(select_ok((0..).zip(addresses).map(attempt)).await?.0)
 }
 
 /// Opens an authenticated connection, and returns it with the peer's address. A certificate must
@@ -92,7 +73,7 @@ pub(crate) async fn dial(
 ) -> io::Result<(PeerIo, SocketAddr)> {
     let addresses = address.resolve(at).await?;
     let dialed = async {
-        let socket = connect(addresses).await?;
+        let socket = connect_to_any(addresses).await?;
         socket.set_nodelay(true)?;
         let at = socket.peer_addr()?;
         Ok((security.connect(&address.host, socket).await?, at))
@@ -107,7 +88,7 @@ pub(super) async fn is_refused(address: &str, at: Option<SocketAddr>) -> bool {
     let Ok(addresses) = address.resolve(at).await else {
         return false;
     };
-    let connected = connect(addresses).await;
+    let connected = connect_to_any(addresses).await;
     connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
