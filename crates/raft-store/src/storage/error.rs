@@ -39,10 +39,7 @@ pub enum StoreError {
     #[error("storage task failed: {0}")]
     Task(#[from] tokio::task::JoinError),
     /// The data directory cannot be created or read.
-    #[error(
-        "cannot access {path}: {source}; the directory and its parent must be writable by the user \
-         that runs holdfast"
-    )]
+    #[error("cannot access {path}: {source}; {}", directory_advice(.source))]
     Directory {
         /// The directory or file that cannot be accessed.
         path: PathBuf,
@@ -275,4 +272,12 @@ pub enum WriteError {
     /// This node's replica has stopped.
     #[error("the shard has stopped on this node")]
     Stopped,
+}
+
+fn directory_advice(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::StorageFull {
+        "free some space, or enlarge the disk"
+    } else {
+        "the directory and its parent must be writable by the user that runs holdfast"
+    }
 }

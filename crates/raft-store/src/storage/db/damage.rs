@@ -26,9 +26,12 @@ impl Damage {
         }
     }
 
-    /// Records an error of RocksDB if it reports a corrupt or missing file.
+    /// Records a failed read. Any error may come from a bad sector, which only a verification finds again.
     pub(super) fn observe(&self, error: &rocksdb::Error) {
-        if is_damage(error) && self.corruption.set(error.to_string()).is_ok() {
+        if is_damage(error) {
+            self.corruption.get_or_init(|| error.to_string());
+        }
+        if !self.is_suspected() {
             self.suspect();
         }
     }
