@@ -34,9 +34,22 @@ impl DiskUsage {
     pub(super) fn measure(data_dir: &Path) -> io::Result<Self> {
         let (log, wal) = size_of(&data_dir.join("log")).unwrap_or_default();
         let (state, _) = size_of(&data_dir.join("state")).unwrap_or_default();
+        let (mut used, mut disk) = (size_of(data_dir)?.0, FileSystem::of(data_dir)?);
+        // An operator may have moved a database to another volume. The fullest volume decides.
+        for (name, bytes) in [("log", log), ("state", state)] {
+            let path = data_dir.join(name);
+            if path.is_symlink() {
+                used = used.saturating_add(bytes);
+            }
+            if let Ok(other) = FileSystem::of(&path)
+                && other.free < disk.free
+            {
+                disk = other;
+            }
+        }
         Ok(Self {
-            used: size_of(data_dir)?.0,
-            disk: FileSystem::of(data_dir)?,
+            used,
+            disk,
             wal,
             log: log.saturating_sub(wal),
             state,
@@ -184,6 +197,15 @@ mod tests {
         assert!((2_500..2_700).contains(&sizes[0]), "{sizes:?}");
         assert!(sizes[10] >= 30, "{sizes:?}");
         assert!(queued <= usable / 2);
+    }
+
+    #[test]
+    fn a_database_behind_a_symbolic_link_is_counted() {
+        let [directory, volume] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::write(volume.path().join("1.sst"), [0; 10_000]).unwrap();
+        std::os::unix::fs::symlink(volume.path(), directory.path().join("state")).unwrap();
+        let usage = DiskUsage::measure(directory.path()).unwrap();
+        assert!((10_000..15_000).contains(&usage.used), "{usage:?}");
     }
 
     #[test]
