@@ -161,6 +161,7 @@ pub(crate) fn will(workload: &Workload, client: usize) -> Option<Will> {
         message: Message {
             topic: (*topic_below(workload, "will", client)).try_into().unwrap(),
             payload: letters(workload.size(D::WillSize)).into(),
+            retain: true,
             ..message(workload)
         },
         delay_interval_s: 0,

@@ -75,8 +75,10 @@ fn options() -> ClusterOptions {
 async fn play(clients: &Clients<'_>, operator: &Operator<'_>) {
     let (workload, meter) = (clients.workload, clients.meter);
     meter.step("rules", operator.replace_rules()).await;
-    if workload.has(D::RetainedTopics) {
-        let retain = clients.publish(packets::retained(workload));
+    // The other half of the retained messages arrives while the replays may be unfinished.
+    let stored = workload.size(D::RetainedTopics).div_ceil(2);
+    if stored > 0 {
+        let retain = clients.publish(packets::retained(workload).take(stored));
         meter.step("retain", retain).await;
     }
     let subscribers = RefCell::new(Vec::new());
@@ -99,7 +101,8 @@ async fn play(clients: &Clients<'_>, operator: &Operator<'_>) {
     }
     while_receiving(reading, async {
         meter.step("records", operator.add_records()).await;
-        let publish = clients.publish(packets::messages(workload));
+        let retained = packets::retained(workload).skip(stored);
+        let publish = clients.publish(retained.chain(packets::messages(workload)));
         meter.step("publish", publish).await;
         if workload.style.is_shared || workload.has(D::DeclaredGroups) {
             let_pass(GAUGE_INTERVAL).await;
