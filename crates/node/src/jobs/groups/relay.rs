@@ -33,6 +33,14 @@ async fn wait_for_change(
     timeout_at(ticks::next(IDLE_INTERVAL), changed).await.ok();
 }
 
+/// Waits for the first lease, which shows that every replica has applied its log. After a restore, each log
+/// ends with a recovery that restarts the numbers of loans and reports, so earlier states do not match.
+async fn wait_for_replicas(cluster: &Cluster) {
+    while cluster.leased().is_none() {
+        ticks::pause(RETRY_DELAY).await;
+    }
+}
+
 /// Passes the reports of a shard to shard 0 until the node stops.
 pub(crate) async fn pass_reports(cluster: Arc<Cluster>, source: ShardId) {
     let Some(own) = cluster.shards.shard(source) else {
@@ -41,6 +49,7 @@ pub(crate) async fn pass_reports(cluster: Arc<Cluster>, source: ShardId) {
     let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
+    wait_for_replicas(&cluster).await;
     let (mut taken, mut deleted_at) = (0, Instant::now());
     loop {
         if !own.is_leader() {
@@ -95,6 +104,7 @@ pub(crate) async fn pass_loans(cluster: Arc<Cluster>, target: ShardId) {
     let Some(zero) = cluster.shards.shard(ShardId::ZERO) else {
         return;
     };
+    wait_for_replicas(&cluster).await;
     let mut rotation = 0_usize;
     loop {
         if !own.is_leader() {
