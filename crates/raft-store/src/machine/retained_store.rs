@@ -222,7 +222,8 @@ impl RetainedMessages {
         self.topics.get(topic).map(|indexed| indexed.version)
     }
 
-    /// Returns whether a message is within the limits. A smaller replacement is always accepted.
+    /// Returns whether a message is within the limits. A replacement that is smaller, or from cluster
+    /// version 9 of the same size, is always accepted.
     pub(super) fn has_room(
         &self,
         message: &Message,
@@ -238,7 +239,11 @@ impl RetainedMessages {
             .bytes(measure)
             .saturating_sub(before)
             .saturating_add(size);
-        has_place && (bytes <= limits.bytes_max || size < before)
+        let needs_no_room = match measure {
+            Measure::Size => size < before,
+            Measure::StoredBytes => size <= before,
+        };
+        has_place && (bytes <= limits.bytes_max || needs_no_room)
     }
 
     /// Returns the topic of the message that expired first.

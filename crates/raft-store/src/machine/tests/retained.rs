@@ -512,6 +512,7 @@ fn empty_user_properties_count_from_version_9() {
     tested.restart();
     assert_eq!(tested.machine.retained_bytes(), 120);
     assert_eq!(set_padded(&mut tested, "c"), Response::RetainedFull);
+    assert_ne!(set_padded(&mut tested, "b"), Response::RetainedFull);
     set(&mut tested, "a", "smaller");
     assert_eq!(tested.machine.retained_bytes(), 68);
 }
