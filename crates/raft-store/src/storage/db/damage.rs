@@ -26,11 +26,16 @@ impl Damage {
         }
     }
 
-    /// Records a failed read. Any error may come from a bad sector, which only a verification finds again.
+    /// Records an error of RocksDB if it reports a corrupt or missing file.
     pub(super) fn observe(&self, error: &rocksdb::Error) {
-        if is_damage(error) {
-            self.corruption.get_or_init(|| error.to_string());
+        if is_damage(error) && self.corruption.set(error.to_string()).is_ok() {
+            self.suspect();
         }
+    }
+
+    /// Records a failed read. Any error may come from a bad sector, which only a verification finds again.
+    pub(super) fn observe_read(&self, error: &rocksdb::Error) {
+        self.observe(error);
         if !self.is_suspected() {
             self.suspect();
         }

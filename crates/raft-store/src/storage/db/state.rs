@@ -244,7 +244,7 @@ impl StateDb {
         for (prefix, rows) in changes.by_long_name {
             let prefix = state_key(shard, slot_kind(slot), &prefix);
             packed::stage(&self.db, &prefix, rows, packing, &mut batch)
-                .inspect_err(|error| self.damage.observe(error))?;
+                .inspect_err(|error| self.damage.observe_read(error))?;
         }
         Ok(batch)
     }
@@ -371,7 +371,7 @@ impl StateDb {
     }
 
     fn read_error(&self, shard: ShardId, source: rocksdb::Error) -> StoreError {
-        self.damage.observe(&source);
+        self.damage.observe_read(&source);
         StoreError::Read {
             path: self.path.clone(),
             shard,
