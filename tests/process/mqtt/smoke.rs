@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use codec::ProtocolVersion;
-use testkit::{Cluster, NodeId, VERSIONS, skip};
+use codec::{Packet, ProtocolVersion, Qos};
+use testkit::{Client, Cluster, ConnectOptions, NodeId, VERSIONS, skip, wire};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::harness::scene::{options, tag};
+use crate::harness::exchange::publishes;
+use crate::harness::scene::{options, payloads, publish_all, publisher, tag};
 
 const IN_TIME: Duration = Duration::from_secs(60);
 
@@ -166,4 +167,23 @@ async fn paho_mqtt_works_against_the_cluster() {
             .arg(tag(version));
         assert_eq!(output(&mut command).await, "paho works\n");
     }
+}
+
+#[tokio::test]
+async fn a_mosquitto_bridge_has_at_most_twenty_messages_in_flight() {
+    let name = "a_mosquitto_bridge_has_at_most_twenty_messages_in_flight";
+    let (cluster, version) = (Cluster::start(name, options()).await, ProtocolVersion::V311);
+    let connect = ConnectOptions::persistent("edge", version).packet();
+    let mut connect = wire::encode(&Packet::Connect(Box::new(connect)), version).to_vec();
+    // The highest bit of the protocol level marks a bridge.
+    connect[8] |= 0x80;
+    let mut edge = Client::open(cluster.mqtt(1), "edge", version, cluster.history())
+        .await
+        .unwrap();
+    edge.send_raw(&connect).await;
+    assert!(matches!(edge.recv().await, Ok(Packet::Connack(_))));
+    edge.subscribe("t", Qos::ExactlyOnce).await;
+    let mut source = publisher(&cluster, 1, "source", version).await;
+    publish_all(&mut source, Qos::ExactlyOnce, "t", &payloads("n", 0..50)).await;
+    assert_eq!(publishes(&edge.commit_barrier().await).len(), 20);
 }

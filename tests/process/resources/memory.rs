@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{ProtocolVersion, Qos};
-use testkit::{Cluster, ClusterOptions, ConnectOptions, VERSIONS, let_pass, scale, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, VERSIONS, let_pass, scale, wait_until};
 use tokio::time::Instant;
 
 use crate::harness::bulk::{Bulk, Published};
-use crate::harness::scene::{all_of, options, tag};
+use crate::harness::scene::{publisher, all_of, options, tag};
 
 const MIB: u64 = 1 << 20;
 /// What every node must do with.
@@ -548,4 +548,25 @@ async fn a_durable_subscriber_that_stops_reading_has_its_publisher_refused() {
         }
     }
     assert!(dropped(&cluster, 1, "queue_full").await > 0.0);
+}
+
+#[tokio::test]
+async fn the_backlog_of_a_transient_session_is_counted_when_the_session_ends() {
+    let name = "the_backlog_of_a_transient_session_is_counted_when_the_session_ends";
+    let cluster = Cluster::start(name, options()).await;
+    let slow = ConnectOptions::transient("slow", ProtocolVersion::V5).receive_maximum(1);
+    let mut slow = Client::connect_any(&[cluster.mqtt(1)], &slow, cluster.history()).await;
+    slow.subscribe("t", Qos::AtLeastOnce).await;
+    let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
+    for id in 1..=10 {
+        source.publish_qos1(id, "t", "x").await;
+    }
+    slow.expect_publish().await;
+    slow.disconnect().await;
+    wait_until(
+        "the backlog is counted",
+        Duration::from_secs(30),
+        async || (dropped(&cluster, 1, "session_ended").await - 9.0).abs() < 0.5,
+    )
+    .await;
 }

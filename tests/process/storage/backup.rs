@@ -257,3 +257,43 @@ async fn what_is_no_backup_or_no_empty_directory_is_refused() {
         assert!(!empty.exists(), "nothing is made of it");
     }
 }
+
+/// With a slow disk, the shards apply their recoveries at different times.
+#[tokio::test]
+async fn the_workers_of_every_shard_get_jobs_after_a_restore_to_a_slow_disk() {
+    let name = "the_workers_of_every_shard_get_jobs_after_a_restore_to_a_slow_disk";
+    let options = ClusterOptions {
+        nodes: 1,
+        shim: true,
+        mirror: false,
+        ..sharded()
+    };
+    let mut cluster = Cluster::start(name, options).await;
+    let mut workers = Vec::new();
+    for (version, _, id) in client_ids("worker", cluster.shards()) {
+        let options = ConnectOptions::persistent(id, version);
+        let mut worker = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;
+        worker.subscribe("$share/g/jobs", Qos::AtLeastOnce).await;
+        worker.disconnect().await;
+        workers.push(options);
+    }
+    let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
+    publish_all(
+        &mut source,
+        Qos::AtLeastOnce,
+        "jobs",
+        &payloads("n", 0..3_000),
+    )
+    .await;
+    let saved = save(&cluster, 1).await;
+    for delay_ms in [30, 50, 70] {
+        cluster.shim(1).delay(Duration::from_millis(delay_ms));
+        cluster.restore(&saved.file).await;
+        cluster.shim(1).delay(Duration::ZERO);
+        for options in &workers {
+            let mut worker =
+                Client::connect_any(&[cluster.mqtt(1)], options, cluster.history()).await;
+            assert_eq!(worker.expect_publish().await.topic, "jobs");
+        }
+    }
+}
