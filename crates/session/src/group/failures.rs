@@ -29,6 +29,9 @@ const DEAD_LETTER_BACKOFF_MAX: Duration = Duration::from_millis(500);
 pub(super) enum Blame {
     /// The job is not suspect, or the member had several suspect jobs.
     None,
+    /// The job was the first of several suspect ones, and the member had kept it for long. The job
+    /// cannot die of this failure, but rests until the others have had their turn.
+    Possible,
     /// The job was the member's only suspect one.
     Likely,
     /// The member had no other job.
@@ -93,7 +96,15 @@ impl Lender {
             return Blame::Clear;
         }
         let history = &account.history;
-        if history.has_failed_suspect || history.suspects.iter().any(|it| *it != number) {
+        if history.has_failed_suspect {
+            return Blame::None;
+        }
+        let has_other_suspect = account.loans.iter().any(|(other, (group, position))| {
+            *other != number && self.entry(group, *position).is_some_and(Entry::is_suspect)
+        });
+        if has_other_suspect && !history.suspects.contains(&number) {
+            Blame::Possible
+        } else if history.suspects.iter().any(|it| *it != number) {
             Blame::None
         } else if history.has_failed || account.loans.len() > 1 {
             Blame::Likely
@@ -171,7 +182,9 @@ impl Lender {
         context: &mut Context<'_>,
     ) {
         let mut deliveries_max = self.group(group).and_then(|it| it.policy.deliveries_max);
-        if blame != Blame::None && self.is_dead_letter(group, position, context) {
+        if blame == Blame::Possible
+            || (blame != Blame::None && self.is_dead_letter(group, position, context))
+        {
             deliveries_max = None;
         }
         let now = context.now;
@@ -190,7 +203,11 @@ impl Lender {
                 } else {
                     BACKOFF_MAX
                 };
-                entry.review_at = Some(now.plus(BACKOFF_MIN.saturating_mul(factor).min(max)));
+                let mut backoff = BACKOFF_MIN.saturating_mul(factor).min(max);
+                if blame == Blame::Possible {
+                    backoff = backoff.max(SUSPECT_TIMEOUT);
+                }
+                entry.review_at = Some(now.plus(backoff));
                 entry.phase = Phase::Resting;
             }
         });

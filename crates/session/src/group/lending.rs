@@ -299,7 +299,7 @@ impl Lender {
             .loan(&group, position)
             .is_some_and(|it| it.job.qos == Qos::AtLeastOnce);
         let is_suspect = self.entry(&group, position).is_some_and(Entry::is_suspect);
-        let blame = self.blame(id, number, is_suspect);
+        let blame = self.blame(id, number, is_suspect && outcome == Outcome::Failed);
         if self.has_current_rules {
             self.record_outcome(id, number, outcome, is_suspect, context);
         }

@@ -221,6 +221,39 @@ fn a_key_waits_only_once_for_suspect_jobs_that_are_never_acknowledged() {
 }
 
 #[test]
+fn a_job_that_fails_slowly_stops_no_other_job() {
+    for (seconds_to_crash, seconds_to_restart) in [(1, 1), (12, 1), (60, 1), (600, 30)] {
+        let mut world = declared(1, 100, 5);
+        publish(&mut world, 20, plain);
+        for _ in 0..2_000 {
+            // The worker handles its jobs in order, and job 1 crashes it.
+            match world.workers[0]
+                .in_flight
+                .values()
+                .next()
+                .map(|it| it.body.id)
+            {
+                Some(1) => {
+                    for _ in 0..seconds_to_crash {
+                        world.pass(1_000);
+                        world.carry_all();
+                    }
+                    world.end(0);
+                    world.carry_all();
+                    world.pass(seconds_to_restart * 1_000);
+                    world.restart(0, 0);
+                }
+                Some(_) => world.acknowledge(0, 0),
+                None => world.pass(1_000),
+            }
+            world.carry_all();
+        }
+        let dead = world.lender.dead(&group(0)).count();
+        assert_eq!((world.unfinished(), dead), (1, 1), "{seconds_to_crash} s");
+    }
+}
+
+#[test]
 fn no_healthy_job_dies_for_the_poison_in_its_batch() {
     let mut world = declared(1, 10, 4);
     publish(&mut world, 60, plain);
