@@ -258,6 +258,15 @@ impl Sender {
         self.in_flight.received()
     }
 
+    /// Returns the part of [`Self::acknowledgements`] that shows progress toward the client's jobs. A
+    /// worker that hangs on a job may still acknowledge later messages of its other subscriptions.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn acknowledgements_toward_jobs(&self) -> u64 {
+        self.acknowledgements()
+            .wrapping_sub(self.in_flight.received_past_jobs())
+    }
+
     /// Returns whether the client could take another message, and none is kept back on purpose.
     #[must_use]
     pub fn is_open(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use codec::{ProtocolVersion, Qos};
+use codec::{Packet, ProtocolVersion, Qos};
 use serde_json::Value;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until};
 
@@ -174,4 +174,47 @@ async fn the_only_member_of_a_group_times_out_only_if_its_session_lasts() {
         first["client_id"] == "hung-3599" && first["state"] == "stalled",
         "{first}"
     );
+}
+
+#[tokio::test]
+async fn a_hung_worker_times_out_although_it_acknowledges_another_topic() {
+    let cluster = start("a_hung_worker_times_out_although_it_acknowledges_another_topic").await;
+    let mut hung = member(&cluster, 2, &session(false, "hung", V5), "jobs").await;
+    hung.subscribe("control", Qos::AtLeastOnce).await;
+    publish(&cluster, "jobs", &payloads("n", 0..3)).await;
+    expect_publishes(&mut hung, 3).await;
+    let healthy = good_member(&cluster, &[3], session(false, "healthy", V5), "jobs").await;
+    wait_until("the jobs have moved", IN_TIME, async || {
+        publish(&cluster, "control", &payloads("c", 0..1)).await;
+        if let Ok(Packet::Publish(control)) = hung.recv().await {
+            hung.puback(control.packet_id.unwrap().get()).await;
+        }
+        healthy.log().messages.len() >= 3
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_only_persistent_worker_gets_past_a_job_that_crashes_it() {
+    let name = "the_only_persistent_worker_gets_past_a_job_that_crashes_it";
+    let limits = "[mqtt]\nshared_grace = \"100ms\"";
+    let cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            limits,
+            ..sharded()
+        },
+    )
+    .await;
+    let options = session(true, "crasher", V5).receive_maximum(1);
+    member(&cluster, 2, &options, "jobs")
+        .await
+        .disconnect()
+        .await;
+    publish(&cluster, "jobs", &["poison".to_owned(), "good".to_owned()]).await;
+    wait_until("the second job arrives", IN_TIME, async || {
+        let mut crasher = connect(&cluster, 2, &options).await;
+        crasher.expect_publish().await.payload == "good"
+    })
+    .await;
 }

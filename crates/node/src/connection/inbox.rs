@@ -209,7 +209,7 @@ impl Connection {
         traffic.set_backlog(self.now, owed, self.wire.output.len());
         let is_full = !self.has_output_capacity();
         self.mailbox.member.set_activity(Activity {
-            acknowledged: self.sender.acknowledgements(),
+            acknowledged: self.sender.acknowledgements_toward_jobs(),
             owes: owed > 0,
             full_at: NonZeroU64::new(self.wire.output.written()).filter(|_| is_full),
         });

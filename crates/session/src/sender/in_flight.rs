@@ -16,6 +16,10 @@ pub(super) struct InFlight {
     exchanges: BTreeMap<PacketId, Exchange>,
     quota_used: usize,
     received: u64,
+    /// The number of exchanges that carry a job of a shared subscription.
+    jobs: usize,
+    /// The number of acknowledgements for ordinary messages that were sent after an open job.
+    received_past_jobs: u64,
     unproposed: Unproposed,
 }
 
@@ -24,6 +28,7 @@ struct Exchange {
     /// `None` unless this connection has sent the PUBLISH, which takes quota [MQTT-4.9.0-2].
     position: Option<u64>,
     phase: Phase,
+    is_job: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +55,23 @@ impl InFlight {
         self.received
     }
 
+    pub(super) fn received_past_jobs(&self) -> u64 {
+        self.received_past_jobs
+    }
+
+    /// Returns whether a packet ID belongs to an ordinary message that follows an open job.
+    fn is_past_job(&self, packet_id: PacketId) -> bool {
+        if self.jobs == 0 {
+            return false;
+        }
+        let Some(own) = self.exchanges.get(&packet_id).filter(|it| !it.is_job) else {
+            return false;
+        };
+        self.exchanges
+            .values()
+            .any(|it| it.is_job && it.position < own.position)
+    }
+
     pub(super) fn contains(&self, packet_id: PacketId) -> bool {
         self.exchanges.contains_key(&packet_id)
     }
@@ -61,8 +83,16 @@ impl InFlight {
             Qos::AtMostOnce | Qos::AtLeastOnce => Phase::Puback,
         };
         let position = Some(assigned.position);
-        self.exchanges
-            .insert(assigned.packet_id, Exchange { position, phase });
+        let is_job = assigned.delivery.share.is_some();
+        self.exchanges.insert(
+            assigned.packet_id,
+            Exchange {
+                position,
+                phase,
+                is_job,
+            },
+        );
+        self.jobs += usize::from(is_job);
         self.quota_used += 1;
     }
 
@@ -78,6 +108,9 @@ impl InFlight {
             Acknowledgement::Pubcomp(id) => (PacketType::Pubcomp, id, false),
             Acknowledgement::Decline { .. } => return false,
         };
+        if self.is_past_job(packet_id) {
+            self.received_past_jobs = self.received_past_jobs.wrapping_add(1);
+        }
         let Some(Exchange { phase, .. }) = self.exchanges.get_mut(&packet_id) else {
             return false;
         };
@@ -154,7 +187,13 @@ impl InFlight {
         let position = None;
         let phase = Phase::Release(1);
         let exchange = self.exchanges.entry(packet_id);
-        exchange.or_insert(Exchange { position, phase }).phase = phase;
+        exchange
+            .or_insert(Exchange {
+                position,
+                phase,
+                is_job: false,
+            })
+            .phase = phase;
     }
 
     pub(super) fn awaits_release(&self, packet_id: PacketId) -> bool {
@@ -208,6 +247,7 @@ impl InFlight {
 
     fn close(&mut self, packet_id: PacketId) {
         let exchange = self.exchanges.remove(&packet_id);
+        self.jobs -= usize::from(exchange.is_some_and(|it| it.is_job));
         if exchange.is_some_and(|it| it.position.is_some()) {
             self.quota_used -= 1;
         }

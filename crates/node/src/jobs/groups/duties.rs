@@ -20,6 +20,7 @@ use crate::cluster::proposal::propose_as_leader;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::outbox_targets;
 use crate::jobs::Jobs;
+use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -84,6 +85,9 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
         for (response, command) in responses.iter().zip(&commands) {
             if *response == Response::Done && is_dead_letter(command) {
                 count::groups::dead_letter();
+                if has_no_recipient(command) {
+                    count::dropped(LossCause::NoMember);
+                }
             }
         }
         if responses.is_empty() || !commands.iter().any(is_dead_letter) {
@@ -93,7 +97,7 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
 }
 
 /// Returns the commands for the members whose grace has ended. A job returns if another member is connected,
-/// or if the member has resumed with the job and the group has a dead-letter topic. Otherwise the member
+/// or if the member has resumed with the job. Otherwise the member
 /// keeps its jobs, and gets them again under their packet IDs.
 fn return_commands(
     cluster: &Cluster,
@@ -118,10 +122,8 @@ fn return_commands(
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
             is_finished = groups.is_empty();
             for group in groups {
-                let should_return = zero.with_machine(|it| {
-                    it.has_other_member(&group, &client_id)
-                        || (grace.was_resumed(&member) && it.has_dead_letter_topic(&group))
-                });
+                let should_return = grace.was_resumed(&member)
+                    || zero.with_machine(|it| it.has_other_member(&group, &client_id));
                 if should_return {
                     commands.push(
                         GroupCommand::Return {
@@ -142,6 +144,13 @@ fn return_commands(
 
 fn is_dead_letter(command: &Command) -> bool {
     matches!(command, Command::Group(it) if matches!(**it, GroupCommand::DeadLetter { .. }))
+}
+
+fn has_no_recipient(dead_letter: &Command) -> bool {
+    let Command::Group(command) = dead_letter else {
+        return false;
+    };
+    matches!(&**command, GroupCommand::DeadLetter { targets, .. } if *targets == Targets::default())
 }
 
 fn dead_letter_commands(

@@ -204,12 +204,6 @@ impl Machine {
         self.lending.lender.has_other_member(group, client_id)
     }
 
-    /// Returns whether a group has a dead-letter topic.
-    #[must_use]
-    pub fn has_dead_letter_topic(&self, group: &Group) -> bool {
-        matches!(self.lending.declared.get(group), Some(Some(_)))
-    }
-
     /// Returns the number of this shard's newest report for shard 0.
     #[must_use]
     pub fn last_report(&self) -> u64 {
