@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{ProtocolVersion, Qos};
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, VERSIONS, let_pass, scale, wait_until};
+use testkit::{
+    Client, Cluster, ClusterOptions, ConnectOptions, VERSIONS, let_pass, scale, wait_until,
+};
 use tokio::time::Instant;
 
 use crate::harness::bulk::{Bulk, Published};
-use crate::harness::scene::{publisher, all_of, options, tag};
+use crate::harness::scene::{all_of, options, publisher, tag};
 
 const MIB: u64 = 1 << 20;
 /// What every node must do with.

@@ -490,16 +490,4 @@ impl Machine {
     pub(super) fn finish_body(&mut self, body: &NewBody) {
         self.bodies.release(body.reference.id);
     }
-
-    /// Returns the expiry time of a message that is accepted now [MQTT-3.3.2-5].
-    pub(super) fn expiry_of(&self, message: &Message) -> Option<Timestamp> {
-        let interval_s = message.properties.message_expiry_interval?;
-        self.expiry_in(Some(u64::from(interval_s).saturating_mul(1000)))
-    }
-
-    /// Converts a remaining lifetime to an expiry time.
-    pub(super) fn expiry_in(&self, left_ms: Option<u64>) -> Option<Timestamp> {
-        let at = self.time.as_millis().saturating_add(left_ms?);
-        Some(Timestamp::from_millis(at))
-    }
 }

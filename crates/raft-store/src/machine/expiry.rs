@@ -1,4 +1,4 @@
-//! PURE. Frees expired messages anywhere in a paged queue (decision 0067).
+//! PURE. Sets expiry times, and frees expired messages anywhere in a paged queue (decision 0067).
 //!
 //! The leader searches its own replica, and proposes `ExpireMessages` for what it finds, so the
 //! search is not replicated state. Positions have no gaps: an expired message behind an unexpired
@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use codec::{ClientId, Timestamp};
+use codec::{ClientId, Message, Timestamp};
 use session::{BodyRef, Delivery};
 
 use super::Machine;
@@ -85,6 +85,18 @@ impl Searched {
 }
 
 impl Machine {
+    /// Returns the expiry time of a message that is accepted now [MQTT-3.3.2-5].
+    pub(super) fn expiry_of(&self, message: &Message) -> Option<Timestamp> {
+        let interval_s = message.properties.message_expiry_interval?;
+        self.expiry_in(Some(u64::from(interval_s).saturating_mul(1000)))
+    }
+
+    /// Converts a remaining lifetime to an expiry time.
+    pub(super) fn expiry_in(&self, left_ms: Option<u64>) -> Option<Timestamp> {
+        let at = self.time.as_millis().saturating_add(left_ms?);
+        Some(Timestamp::from_millis(at))
+    }
+
     /// Returns whether a queue may hold an expired message, or a pass is in progress.
     #[must_use]
     pub fn needs_expiry_scan(&self, scan: &ExpiryScan) -> bool {
