@@ -321,7 +321,7 @@ async fn a_slow_subscriber_on_another_node_slows_the_publishers_of_retained_valu
     }
     let read_slowly = async {
         for _ in 0..2_000 {
-            assert_eq!(take(&mut hub, 1).await.len(), 1);
+            hub.take_message().await;
             let_pass(Duration::from_millis(2)).await;
         }
     };
