@@ -324,8 +324,12 @@ impl Machine {
                     author,
                     seen: WillOrigin::Unknown,
                     due,
+                    due_in_row: due,
                 },
             ),
+            (StateKey::WillDue(epoch), StateRecord::WillDue(due)) => {
+                self.wills.set_due(epoch, due);
+            }
             (
                 StateKey::Retained(_),
                 StateRecord::Retained {

@@ -205,6 +205,7 @@ impl Machine {
             }
             StateKey::RetainedRest(client_id, filter) => self.retained_rest(client_id, filter),
             StateKey::Will(epoch) => self.wills.record(*epoch),
+            StateKey::WillDue(epoch) => self.wills.separate_due(*epoch).map(StateRecord::WillDue),
             StateKey::Retained(topic) => self.retained.record(topic),
         }
     }
@@ -218,7 +219,12 @@ impl Machine {
         keys.extend(self.fan_outs.keys());
         keys.extend(self.lending_keys().into_iter().map(StateKey::Lending));
         keys.extend(self.ended_queues.keys().copied().map(StateKey::EndedQueue));
-        keys.extend(self.wills.epochs().map(StateKey::Will));
+        for epoch in self.wills.epochs() {
+            keys.insert(StateKey::Will(epoch));
+            if self.wills.separate_due(epoch).is_some() {
+                keys.insert(StateKey::WillDue(epoch));
+            }
+        }
         for (client_id, read) in &self.reads {
             keys.insert(StateKey::RetainedRead(client_id.clone()));
             let filters = read.unread().map(|(filter, _)| filter.clone());

@@ -32,6 +32,9 @@ use crate::model::state::{StateKey, StateRecord};
 /// How long a will counts as recently published. By then every serving node has applied it and
 /// taken its outbox items.
 const RECENTLY_PUBLISHED: Duration = Duration::from_secs(10);
+/// The due time of a larger will gets a row of its own. Otherwise one save would copy the wills of all
+/// clients that disconnect together.
+const REWRITTEN_BYTES_MAX: usize = 1024;
 
 /// All wills of a shard.
 #[derive(Debug, Default)]
@@ -58,6 +61,8 @@ pub(super) struct KeptWill {
     pub(super) seen: WillOrigin,
     /// When the will is due; `None` until its connection is recorded as closed.
     pub(super) due: Option<Timestamp>,
+    /// The time in the row of the will. If `due` differs, it has a row of its own.
+    pub(super) due_in_row: Option<Timestamp>,
 }
 
 /// The status of the will of a client's earlier connection.
@@ -139,7 +144,7 @@ impl Wills {
     }
 
     /// Sets when a will is due, unless it is already due earlier.
-    fn set_due(&mut self, epoch: Epoch, due: Timestamp) -> bool {
+    pub(super) fn set_due(&mut self, epoch: Epoch, due: Timestamp) -> bool {
         let Some(kept) = self.kept.get_mut(&epoch) else {
             return false;
         };
@@ -188,8 +193,18 @@ impl Wills {
             client_id: kept.client_id.clone(),
             will: kept.will.clone(),
             author: kept.author.clone(),
-            due: kept.due,
+            due: kept.due_in_row,
         })
+    }
+
+    /// Returns the due time of a will if that time has a row of its own.
+    pub(super) fn separate_due(&self, epoch: Epoch) -> Option<Timestamp> {
+        let kept = self.kept.get(&epoch)?;
+        if kept.due == kept.due_in_row {
+            None
+        } else {
+            kept.due
+        }
     }
 }
 
@@ -278,6 +293,7 @@ impl Machine {
             author: author.filter(|_| self.has(Feature::WillAuthors)),
             seen,
             due: None,
+            due_in_row: None,
         };
         self.wills.published.forget_old(self.time);
         self.wills.insert(epoch, kept);
@@ -322,13 +338,34 @@ impl Machine {
     }
 
     pub(super) fn remove_will(&mut self, epoch: Epoch) {
-        if self.wills.remove(epoch).is_some() {
-            self.changes.insert(StateKey::Will(epoch));
+        self.take_will(epoch);
+    }
+
+    fn take_will(&mut self, epoch: Epoch) -> Option<KeptWill> {
+        if self.wills.separate_due(epoch).is_some() {
+            self.changes.insert(StateKey::WillDue(epoch));
         }
+        let kept = self.wills.remove(epoch)?;
+        self.changes.insert(StateKey::Will(epoch));
+        Some(kept)
     }
 
     fn set_will_due(&mut self, epoch: Epoch, due: Timestamp) {
-        if self.wills.set_due(epoch, due) {
+        let has_due_rows = self.has(Feature::WillDueRows);
+        if !self.wills.set_due(epoch, due) {
+            return;
+        }
+        let Some(kept) = self.wills.get_mut(epoch) else {
+            return;
+        };
+        // The payload of a presence event changes together with its due time.
+        if has_due_rows
+            && !kept.is_presence()
+            && kept.will.message.stored_bytes() > REWRITTEN_BYTES_MAX
+        {
+            self.changes.insert(StateKey::WillDue(epoch));
+        } else {
+            kept.due_in_row = kept.due;
             self.changes.insert(StateKey::Will(epoch));
         }
     }
@@ -353,10 +390,9 @@ impl Machine {
         if kept.is_none_or(|kept| kept.due.is_none_or(|due| due > now)) {
             return Response::Claimed { claimed: false };
         }
-        let Some(mut kept) = self.wills.remove(epoch) else {
+        let Some(mut kept) = self.take_will(epoch) else {
             return Response::Claimed { claimed: false };
         };
-        self.changes.insert(StateKey::Will(epoch));
         if let Some(payload) = payload.filter(|_| kept.is_presence()) {
             presence::complete(&mut kept.will.message, payload);
         }

@@ -59,6 +59,8 @@ pub enum Feature {
     CompletedTakeovers,
     /// A read of retained messages tracks a long topic by its hash.
     HashedTrackedTopics,
+    /// The due time of a large will is a row, so that a disconnect does not rewrite the will.
+    WillDueRows,
 }
 
 impl Feature {
@@ -87,7 +89,8 @@ impl Feature {
             | Self::JobRules
             | Self::LoggedMessages
             | Self::CompletedTakeovers
-            | Self::HashedTrackedTopics => 9,
+            | Self::HashedTrackedTopics
+            | Self::WillDueRows => 9,
         }
     }
 

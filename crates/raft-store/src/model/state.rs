@@ -64,6 +64,8 @@ pub enum StateKey {
     EndedQueue(u64),
     /// The will that a connection set.
     Will(Epoch),
+    /// When a large will is due.
+    WillDue(Epoch),
     /// A row of the queues of shared subscriptions.
     Lending(LendingKey),
     /// The retained message of a topic.
@@ -221,6 +223,8 @@ pub enum StateRecord {
         /// When the will is due; `None` until its connection is recorded as closed.
         due: Option<Timestamp>,
     },
+    /// When a large will is due, which replaces the time in the row of the will.
+    WillDue(Timestamp),
     /// The retained message of a topic.
     Retained {
         /// The message as it was published.

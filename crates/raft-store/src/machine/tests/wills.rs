@@ -358,3 +358,24 @@ fn presence_events_are_due_in_order_across_a_takeover_and_a_restart() {
         ]
     );
 }
+
+#[test]
+fn a_disconnect_does_not_rewrite_a_large_will_from_version_9() {
+    for (version, bytes, is_rewritten) in [(8, 1_100, true), (9, 900, true), (9, 1_100, false)] {
+        let mut tested = Tested::paged(4, 20);
+        tested.answer(&Command::RaiseVersion { version });
+        let mut large = will(30);
+        large.message.payload = vec![0; bytes].into();
+        let (epoch, _) = tested.connect_with(|connect| connect.will = Some(large.clone()));
+        let before = tested.machine.wills.record(epoch);
+        tested.disconnect("c", epoch, Ending::Abnormal);
+        assert_eq!(tested.machine.wills.record(epoch) != before, is_rewritten);
+        tested.restart();
+        assert_eq!(due(&tested), []);
+        tested.wait_s(30);
+        assert_eq!(due(&tested), [epoch]);
+        take(&mut tested, epoch);
+        tested.restart();
+        assert_eq!(due(&tested), []);
+    }
+}

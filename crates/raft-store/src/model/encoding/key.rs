@@ -27,6 +27,7 @@
 //! | `B8` | pass | client ID, `00` |
 //! | `BC` | ended queue | queue ID: 8 bytes |
 //! | `C0` | will | epoch: 8 bytes |
+//! | `C1` | will due | epoch: 8 bytes |
 //! | `C4` | lending | nothing |
 //! | `C5` | group | topic filter, `00` |
 //! | `C6` | group member | shard id: 2 bytes, hosted: 1 byte, epoch: 8 bytes |
@@ -81,6 +82,7 @@ const FAN_OUT: u8 = 0xB4;
 const PASS: u8 = 0xB8;
 const ENDED_QUEUE: u8 = 0xBC;
 const WILL: u8 = 0xC0;
+const WILL_DUE: u8 = 0xC1;
 const LENDING: u8 = 0xC4;
 const GROUP: u8 = 0xC5;
 const GROUP_MEMBER: u8 = 0xC6;
@@ -105,9 +107,9 @@ const SHORT_NAME_BYTES_MAX: usize = 1024;
 /// The key of every wrapped row in a backup: [`INBOUND`], a reserved client ID, and [`END`].
 pub(super) const WRAPPED_KEY: &[u8] = b"\x70$admin/wrapped\0";
 
-/// Returns whether a key is that of a [`StateKey::Lending`].
-pub(super) fn is_lending_key(key: &[u8]) -> bool {
-    matches!(key.first(), Some(LENDING..=SEAT))
+/// Returns whether a key is of a kind that cluster version 7 does not have.
+pub(super) fn is_after_version_7(key: &[u8]) -> bool {
+    matches!(key.first(), Some(WILL_DUE..=SEAT))
 }
 
 /// The keys of consecutive kinds.
@@ -196,6 +198,7 @@ pub fn encode_key(key: &StateKey) -> Vec<u8> {
         StateKey::RetainedRest(client_id, filter) => {
             client_key(RETAINED_REST, client_id, filter.as_bytes())
         }
+        StateKey::WillDue(epoch) => join(WILL_DUE, &[&epoch.0.to_be_bytes()]),
         StateKey::Will(epoch) => join(WILL, &[&epoch.0.to_be_bytes()]),
         StateKey::Retained(topic) => retained_key(topic),
         StateKey::Lending(key) => lending_key(key),
@@ -284,6 +287,7 @@ pub fn decode_key(bytes: &[u8]) -> Result<StateKey, EncodingError> {
         OUTBOX_ITEM => StateKey::OutboxItem(rest.target()?, rest.u64("item number")?),
         RETAINED_READ => StateKey::RetainedRead(rest.client_id()?),
         RETAINED_REST => StateKey::RetainedRest(rest.client_id()?, rest.filter_to_end()?),
+        WILL_DUE => StateKey::WillDue(Epoch(rest.u64("epoch")?)),
         WILL => StateKey::Will(Epoch(rest.u64("epoch")?)),
         RETAINED => StateKey::Retained(rest.topic_to_end()?),
         LENDING => StateKey::Lending(LendingKey::Status),

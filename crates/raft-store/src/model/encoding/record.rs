@@ -176,6 +176,10 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             author: author.clone(),
         }
         .encode_to_vec(),
+        StateRecord::WillDue(due) => proto::WillDueRecord {
+            due_ms: due.as_millis(),
+        }
+        .encode_to_vec(),
         StateRecord::Retained {
             message,
             version,
@@ -261,6 +265,11 @@ pub fn decode_record(key: &StateKey, bytes: Bytes) -> Result<StateRecord, Encodi
         StateKey::RetainedRest(..) => retained_rest_from_proto(from_bytes("RetainedRest", bytes)?)
             .map(StateRecord::RetainedRest),
         StateKey::Will(_) => will_record_from_proto(from_bytes("WillRecord", bytes)?),
+        StateKey::WillDue(_) => {
+            from_bytes("WillDueRecord", bytes).map(|it: proto::WillDueRecord| {
+                StateRecord::WillDue(Timestamp::from_millis(it.due_ms))
+            })
+        }
         StateKey::Retained(_) => retained_from_proto(from_bytes("RetainedRecord", bytes)?),
         StateKey::Paging => {
             paging_from_proto(&from_bytes("PagingRecord", bytes)?).map(StateRecord::Paging)

@@ -1,4 +1,4 @@
-//! PURE. Wraps the rows of groups in a backup, from cluster version 9 on.
+//! PURE. Wraps the newer kinds of rows in a backup, from cluster version 9 on.
 //!
 //! The CLI of release `031b394` deletes a backup in which it cannot decode every row. It reads a wrapped row
 //! as the packet IDs of a session that does not exist. It therefore stores the backup, but no earlier
@@ -6,14 +6,14 @@
 
 use prost::Message;
 
-use super::key::{WRAPPED_KEY, is_lending_key};
+use super::key::{WRAPPED_KEY, is_after_version_7};
 use super::{EncodingError, from_bytes, proto};
 use bytes::Bytes;
 
 /// Returns the key and value under which a backup has a row, if they differ from its own.
 #[must_use]
 pub fn wrap_row(key: &[u8], value: &[u8]) -> Option<(&'static [u8], Vec<u8>)> {
-    if !is_lending_key(key) {
+    if !is_after_version_7(key) {
         return None;
     }
     let row = proto::WrappedRow {

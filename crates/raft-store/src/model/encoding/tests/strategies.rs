@@ -783,6 +783,7 @@ pub(super) fn key() -> BoxedStrategy<StateKey> {
         number().prop_map(StateKey::BodyIndex),
         number().prop_map(StateKey::Body),
         number().prop_map(|epoch| StateKey::Will(Epoch(epoch))),
+        number().prop_map(|epoch| StateKey::WillDue(Epoch(epoch))),
         topic().prop_map(StateKey::Retained),
         client_id().prop_map(StateKey::RetainedRead),
         (client_id(), filter()).prop_map(|(id, filter)| StateKey::RetainedRest(id, filter)),
