@@ -1,5 +1,6 @@
 //! Inspects the fixed header of a buffered packet without decoding or consuming it.
 
+use crate::PacketId;
 use crate::packet::PacketType;
 use crate::primitive::read_variable_byte_integer;
 use crate::qos::Qos;
@@ -39,11 +40,26 @@ impl<'a> Peek<'a> {
     /// Returns the Topic Name of a PUBLISH, which is not validated, or `None` if it has not arrived.
     #[must_use]
     pub fn publish_topic(self) -> Option<&'a [u8]> {
+        Some(self.split_after_topic()?.0)
+    }
+
+    /// Returns the Packet Identifier of a PUBLISH, or `None` if it has none or has not arrived.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn publish_packet_id(self) -> Option<PacketId> {
+        if self.publish_qos()? == Qos::AtMostOnce {
+            return None;
+        }
+        let (_, rest) = self.split_after_topic()?;
+        PacketId::new(u16::from_be_bytes(*rest.first_chunk()?))
+    }
+
+    fn split_after_topic(self) -> Option<(&'a [u8], &'a [u8])> {
         self.publish_flags()?;
         let rest = self.0.get(1..)?;
         let body = rest.get(read_variable_byte_integer(rest).ok()??.bytes..)?;
         let (length, rest) = body.split_first_chunk()?;
-        rest.get(..usize::from(u16::from_be_bytes(*length)))
+        rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))
     }
 
     /// Returns a view of what follows this packet, or `None` if this packet is incomplete or its

@@ -13,6 +13,7 @@ mod client;
 mod echoes;
 mod error;
 mod forwarder;
+mod invalid;
 mod legs;
 mod lifetime;
 mod local_session;

@@ -14,8 +14,9 @@ use tokio::time::timeout;
 
 use super::error::BridgeError;
 use super::forwarder::TargetLimits;
+use super::invalid;
 use super::requests::Requests;
-use crate::transport::dial::Stream;
+use crate::transport::dial::{PACKET_BYTES_MAX, Stream};
 
 pub(super) const KEEP_ALIVE_S: u16 = 60;
 /// The Session Expiry Interval that means no expiry (section 3.1.2.11.2).
@@ -26,8 +27,6 @@ const WINDOW: u16 = 1_000;
 const BRIDGE_BIT: u8 = 0x80;
 /// The timeout for sending CONNECT and receiving CONNACK.
 const CONNACK_TIMEOUT: Duration = Duration::from_secs(20);
-/// The largest packet that the protocol allows.
-const PACKET_BYTES_MAX: usize = 268_435_460;
 /// With this many bytes buffered for either broker, the bridge stops reading from the source.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The number of messages in flight to an MQTT 3.1.1 broker, which cannot report its limit. This is
@@ -271,7 +270,7 @@ impl Incoming {
 
     async fn read(&mut self) -> Result<Packet, BridgeError> {
         loop {
-            if let Some(packet) = self.decoder.decode(&mut self.input)? {
+            if let Some(packet) = invalid::decode(&mut self.decoder, &mut self.input)? {
                 return Ok(packet);
             }
             if self.reader.read_buf(&mut self.input).await? == 0 {

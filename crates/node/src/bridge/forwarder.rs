@@ -310,6 +310,10 @@ impl Forwarder {
 
     /// Maps a message, and queues it unless it has come back or cannot be forwarded.
     fn publish(&mut self, mut publish: Publish, now: Instant) -> Vec<Output> {
+        if publish.topic.is_none() {
+            publish.topic = TopicName::try_from("(unknown)").ok();
+            return self.discard(&publish, DropCause::Invalid);
+        }
         let mapped = publish
             .topic
             .as_ref()

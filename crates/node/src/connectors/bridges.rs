@@ -27,6 +27,8 @@ pub(crate) enum DropCause {
         "the remote broker closes the connection whenever it is sent: see the bridge's max_packet_size, max_qos and retain_available"
     )]
     Poison,
+    #[error("it violates MQTT, or has too many User Properties")]
+    Invalid,
     #[error("it matches none of the bridge's topics")]
     Unmapped,
     #[error("it keeps returning on another topic: check the prefixes of the bridges in the ring")]
@@ -108,7 +110,9 @@ impl Activity<'_> {
         tracing::warn!(name, direction, topic, reason = %cause, "bridge dropped a message");
         count::dropped(match cause {
             DropCause::TooLarge => LossCause::TooLarge,
-            DropCause::Rejected(_) | DropCause::Poison => LossCause::BridgeRejected,
+            DropCause::Rejected(_) | DropCause::Poison | DropCause::Invalid => {
+                LossCause::BridgeRejected
+            }
             DropCause::Unmapped => LossCause::BridgeUnmapped,
             DropCause::Loop => LossCause::BridgeLoop,
             DropCause::Expired => LossCause::Expired,

@@ -16,6 +16,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::http::HeaderValue;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 use super::trust::{TrustError, advice};
 use crate::base::secret_url::SecretUrl;
@@ -25,6 +26,8 @@ use crate::base::server_url::{BrokerUrl, UrlError};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The part of that time for the name lookup. A slower lookup serves the next attempt.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(18);
+/// The largest packet that the protocol allows.
+pub(crate) const PACKET_BYTES_MAX: usize = 268_435_460;
 /// The size of the buffer between the WebSocket and the client.
 const PIPE_BYTES: usize = 64 * 1024;
 
@@ -126,7 +129,12 @@ async fn upgrade(
     request
         .headers_mut()
         .insert("Sec-WebSocket-Protocol", subprotocol);
-    let (socket, _) = tokio_tungstenite::client_async(request, stream).await?;
+    // A broker may put a whole packet in one frame, and would send it again after each reconnect.
+    let config = WebSocketConfig::default()
+        .max_frame_size(Some(PACKET_BYTES_MAX))
+        .max_message_size(Some(PACKET_BYTES_MAX));
+    let (socket, _) =
+        tokio_tungstenite::client_async_with_config(request, stream, Some(config)).await?;
     let (client, pipe) = tokio::io::duplex(PIPE_BYTES);
     tokio::spawn(relay(socket, pipe));
     Ok(Box::new(client))

@@ -355,3 +355,24 @@ fn an_expired_repetition_is_forwarded_only_at_qos_2() {
         assert_eq!(intervals_s(&outputs.unwrap()), expected);
     }
 }
+
+#[test]
+fn an_invalid_message_is_acknowledged_and_counted() {
+    let invalid = Publish {
+        topic: None,
+        ..publish("t", Some(7), Qos::ExactlyOnce)
+    };
+    let outputs = forwarder(10)
+        .on_source_packet(Packet::Publish(invalid), Instant::now())
+        .unwrap();
+    assert!(
+        matches!(
+            outputs[..],
+            [
+                Output::ToSource(Packet::Pubrec(_)),
+                Output::Dropped(_, DropCause::Invalid)
+            ]
+        ),
+        "{outputs:?}"
+    );
+}
