@@ -24,8 +24,8 @@ use super::{recorder, truncate};
 
 /// The maximum number of spans awaiting export. Further spans are dropped.
 const QUEUED_SPANS_MAX: usize = 65_536;
-/// The maximum number of spans per request, which keeps it below the 20 MiB that OTLP recommends.
-const BATCH_SPANS_MAX: usize = 2_048;
+/// The maximum number of spans per request, which usually keeps it below the 1 MiB that nginx accepts.
+const BATCH_SPANS_MAX: usize = 512;
 /// The maximum number of concurrent requests.
 const REQUESTS_MAX: usize = 4;
 /// The delay between requests while less than a batch is queued.
