@@ -152,12 +152,9 @@ async fn refresh(
     cluster.change_settings(change).await?;
     tracing::info!("the keys from auth.jwt.jwks_url have changed");
     let settings = cluster.settings();
-    if let Some(setting) = settings.get(name) {
-        removals.record_stored(&String::from_utf8_lossy(&setting.value));
-        if setting.value != keys {
-            // The keys of the other node may include one that this node has to remove.
-            return Ok(Some(REQUEST_INTERVAL));
-        }
+    if settings.get(name).is_some_and(|it| it.value != keys) {
+        // The keys of the other node may include one that this node has to remove.
+        return Ok(Some(REQUEST_INTERVAL));
     }
     Ok(removals.next_delay(now))
 }

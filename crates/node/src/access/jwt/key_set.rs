@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Key>, KeySetError> {
 /// needs. Equal keys give an equal result. A published secret would let anyone sign tokens.
 pub(super) fn reduce(text: &str) -> Result<String, KeySetError> {
     let keys = usable(text, |key| key.key.family() != AlgorithmFamily::Hmac)?;
-    Ok(stored_form(keys.into_iter().map(|(jwk, _)| jwk)))
+    Ok(stored_form(keys.into_iter().map(|(jwk, _)| jwk), &[]))
 }
 
 /// Returns the keys of a reduced set, each with its fingerprint.
@@ -54,8 +54,17 @@ pub(super) fn entries(text: &str) -> Vec<(Jwk, Fingerprint)> {
     keys.map(|(jwk, key)| (jwk, key.fingerprint)).collect()
 }
 
-/// Returns the reduced set of these keys.
-pub(super) fn stored_form(keys: impl Iterator<Item = Jwk>) -> String {
+/// Returns the short fingerprints of the keys that were removed from a stored set, newest first.
+pub(super) fn removed(text: &str) -> Vec<u64> {
+    #[derive(Deserialize)]
+    struct Stored {
+        removed: Vec<u64>,
+    }
+    serde_json::from_str(text).map_or_else(|_| Vec::new(), |it: Stored| it.removed)
+}
+
+/// Returns the reduced set of these keys. Release 0.2.0 ignores the removed ones.
+pub(super) fn stored_form(keys: impl Iterator<Item = Jwk>, removed: &[u64]) -> String {
     let reduced = keys.map(|jwk| {
         let common = CommonParameters {
             key_id: jwk.common.key_id,
@@ -66,7 +75,11 @@ pub(super) fn stored_form(keys: impl Iterator<Item = Jwk>) -> String {
     });
     let mut reduced = Vec::from_iter(reduced);
     reduced.sort_by_cached_key(Value::to_string);
-    json!({ "keys": reduced }).to_string()
+    if removed.is_empty() {
+        json!({ "keys": reduced }).to_string()
+    } else {
+        json!({ "keys": reduced, "removed": removed }).to_string()
+    }
 }
 
 fn usable(text: &str, is_wanted: fn(&Key) -> bool) -> Result<Vec<(Jwk, Key)>, KeySetError> {

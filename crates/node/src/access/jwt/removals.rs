@@ -2,17 +2,14 @@
 //!
 //! A response may come from a stale cache or replica. It can lack the newest key, whose removal would
 //! disconnect its clients, and it can have a key that was revoked. Both changes therefore take effect only
-//! if a later response agrees. A key that this node has never stored is added immediately.
+//! if a later response agrees. The stored set lists the last [`KEYS_MAX`] removed keys, and any other key
+//! is added immediately.
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::key_set::{self, KEYS_MAX};
 use super::provider::Published;
 use crate::access::credentials::Fingerprint;
-
-/// The most keys that a node recognizes, whether they are still stored or not.
-const KNOWN_MAX: usize = 2 * KEYS_MAX;
 
 /// What this node has observed of the provider's keys.
 #[derive(Debug, Default)]
@@ -20,8 +17,6 @@ pub(crate) struct Removals {
     /// The changes that the last response proposed, each with the time from which another response
     /// confirms it.
     pending: Vec<(Change, Instant)>,
-    /// The keys that have been stored, with the most recent last.
-    known: VecDeque<Fingerprint>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,21 +26,10 @@ enum Change {
 }
 
 impl Removals {
-    /// Records a key set that the cluster stores.
-    pub(crate) fn record_stored(&mut self, stored: &str) {
-        for (_, key) in key_set::entries(stored) {
-            self.known.retain(|other| *other != key);
-            self.known.push_back(key);
-            if self.known.len() > KNOWN_MAX {
-                self.known.pop_front();
-            }
-        }
-    }
-
     /// Records a response, and returns the key set that replaces `stored`: the published keys, apart
     /// from the changes that are not confirmed yet.
     pub(crate) fn merge(&mut self, stored: &str, published: &Published, now: Instant) -> String {
-        self.record_stored(stored);
+        let mut removed = key_set::removed(stored);
         let (stored, listed) = (key_set::entries(stored), key_set::entries(&published.keys));
         let earlier = std::mem::take(&mut self.pending);
         let mut confirm = |change: Change| {
@@ -58,20 +42,26 @@ impl Removals {
         };
         let (mut kept, mut added) = (Vec::new(), Vec::new());
         for (jwk, key) in &stored {
-            let is_listed = listed.iter().any(|(_, other)| other == key);
-            if !is_listed && !confirm(Change::Remove(*key)) {
+            if listed.iter().any(|(_, other)| other == key) {
+                continue;
+            }
+            if confirm(Change::Remove(*key)) {
+                removed.insert(0, key.short());
+            } else {
                 kept.push(jwk.clone());
             }
         }
         for (jwk, key) in listed {
             if stored.iter().any(|(_, other)| *other == key) {
                 kept.push(jwk);
-            } else if !self.known.contains(&key) || confirm(Change::Restore(key)) {
+            } else if !removed.contains(&key.short()) || confirm(Change::Restore(key)) {
+                removed.retain(|other| *other != key.short());
                 added.push(jwk);
             }
         }
+        removed.truncate(KEYS_MAX);
         // If there are too many keys, new ones wait until the removals are confirmed.
-        key_set::stored_form(kept.into_iter().chain(added).take(KEYS_MAX))
+        key_set::stored_form(kept.into_iter().chain(added).take(KEYS_MAX), &removed)
     }
 
     /// Returns the time from the response at `now` until another one can confirm a change.
@@ -100,6 +90,18 @@ mod tests {
         key_set::reduce(&json!({ "keys": keys }).to_string()).unwrap()
     }
 
+    /// Returns a stored set without its removed keys.
+    fn keys(stored: &str) -> String {
+        key_set::reduce(stored).unwrap()
+    }
+
+    /// Returns the stored set after another node has seen two responses with these keys.
+    fn replaced(stored: &str, response: &Published) -> String {
+        let (mut removals, start) = (Removals::default(), Instant::now());
+        let stored = removals.merge(stored, response, start);
+        removals.merge(&stored, response, start + DELAY)
+    }
+
     fn published(numbers: impl IntoIterator<Item = u8>) -> Published {
         Published {
             keys: set(numbers),
@@ -117,7 +119,7 @@ mod tests {
         assert_eq!(removals.merge(&both, &published([2]), early), both);
         assert_eq!(removals.next_delay(early), Some(DELAY / 2));
         let due = start + DELAY;
-        assert_eq!(removals.merge(&both, &published([2]), due), set([2]));
+        assert_eq!(keys(&removals.merge(&both, &published([2]), due)), set([2]));
         assert_eq!(removals.next_delay(due), None);
     }
 
@@ -134,25 +136,23 @@ mod tests {
     #[test]
     fn a_removed_key_is_restored_only_by_two_consecutive_responses() {
         let (mut removals, mut now) = (Removals::default(), Instant::now());
-        removals.record_stored(&set([1, 2]));
+        let stored = replaced(&set([1, 2]), &published([2]));
         for response in [published([1, 2]), published([2]), published([1, 2])] {
-            assert_eq!(removals.merge(&set([2]), &response, now), set([2]));
+            assert_eq!(removals.merge(&stored, &response, now), stored);
             now += DELAY;
         }
         assert_eq!(
-            removals.merge(&set([2]), &published([1, 2]), now),
+            removals.merge(&stored, &published([1, 2]), now),
             set([1, 2])
         );
     }
 
     #[test]
     fn the_keys_that_were_removed_first_are_forgotten() {
-        let mut removals = Removals::default();
-        for key in 0..=200 {
-            removals.record_stored(&set([key]));
-        }
-        let merged = removals.merge(&set([200]), &published([0, 1, 200]), Instant::now());
-        assert_eq!(merged, set([0, 200]));
+        let stored = replaced(&set([0]), &published(1..=100));
+        let stored = replaced(&stored, &published([200]));
+        let merged = Removals::default().merge(&stored, &published([0, 1, 200]), Instant::now());
+        assert_eq!(keys(&merged), set([0, 200]));
     }
 
     #[test]
@@ -160,6 +160,9 @@ mod tests {
         let (mut removals, start) = (Removals::default(), Instant::now());
         let (full, next) = (set(0..100), published(50..150));
         assert_eq!(removals.merge(&full, &next, start), full);
-        assert_eq!(removals.merge(&full, &next, start + DELAY), next.keys);
+        assert_eq!(
+            keys(&removals.merge(&full, &next, start + DELAY)),
+            next.keys
+        );
     }
 }
