@@ -12,6 +12,21 @@ pub(crate) struct FileSystem {
 }
 
 impl FileSystem {
+    /// Returns the smallest size and the least free space among the volumes of a data directory. An operator
+    /// may have moved one of its databases to another volume.
+    ///
+    /// # Errors
+    /// The directory is missing or inaccessible.
+    pub(crate) fn of_data_dir(data_dir: &Path) -> io::Result<Self> {
+        // A database that does not exist yet will be on the volume of the directory.
+        let of_database = |name| Self::of(&data_dir.join(name)).or_else(|_| Self::of(data_dir));
+        let (log, state) = (of_database("log")?, of_database("state")?);
+        Ok(Self {
+            total: log.total.min(state.total),
+            free: log.free.min(state.free),
+        })
+    }
+
     /// Queries the file system of an existing directory.
     ///
     /// # Errors

@@ -67,8 +67,9 @@ pub(crate) async fn watch(resources: Arc<Resources>) {
         let mut interval = POLL_INTERVAL;
         match measured.await {
             Ok(Ok((usage, stored))) => {
-                let usable = usage.usable(&resources.cluster.config.storage);
-                resources.update_queue_share(usable, stored);
+                let config = &resources.cluster.config.storage;
+                let usable = usage.usable(config);
+                resources.update_queue_share(usage.usable_for_queues(config), stored);
                 resources.update_disk_state(usage);
                 let change = usage.used.abs_diff(used_before.unwrap_or(usage.used));
                 used_before = Some(usage.used);
@@ -86,7 +87,7 @@ pub(crate) async fn watch(resources: Arc<Resources>) {
 
 fn warn_of_low_limit(config: &Config) {
     let (Ok(disk), Some(configured)) = (
-        FileSystem::of(&config.node.data_dir),
+        FileSystem::of_data_dir(&config.node.data_dir),
         config.storage.min_free_disk,
     ) else {
         return;

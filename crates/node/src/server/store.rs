@@ -49,7 +49,8 @@ fn store_config(
     security: PeerSecurity,
 ) -> StoreConfig {
     let cluster = &config.cluster;
-    let disk_bytes = FileSystem::of(&config.node.data_dir).map_or(u64::MAX, |disk| disk.total);
+    let disk_bytes =
+        FileSystem::of_data_dir(&config.node.data_dir).map_or(u64::MAX, |disk| disk.total);
     StoreConfig {
         node: NodeId(config.node.id),
         cluster_name: cluster.name.clone(),

@@ -276,7 +276,7 @@ pub enum WriteError {
 
 fn directory_advice(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::StorageFull {
-        "free some space, or enlarge the disk"
+        "free some space or inodes (see `df` and `df -i`), or enlarge the disk"
     } else {
         "the directory and its parent must be writable by the user that runs holdfast"
     }

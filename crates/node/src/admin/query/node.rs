@@ -192,7 +192,7 @@ fn links(broker: &Broker) -> Vec<Link> {
 
 /// Describes the file system of the data directory, if it can be queried.
 fn disk(config: &Config) -> Option<Disk> {
-    match FileSystem::of(&config.node.data_dir) {
+    match FileSystem::of_data_dir(&config.node.data_dir) {
         Ok(FileSystem { total, free }) => Some(Disk {
             free_bytes: free,
             total_bytes: total,

@@ -19,6 +19,8 @@ const SHARE_BITS: u32 = 4;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DiskUsage {
     pub(super) disk: FileSystem,
+    /// The volume of the state, which may be larger than that of the log.
+    pub(super) state_disk: FileSystem,
     /// Total size of the data directory.
     pub(super) used: u64,
     /// The part of `used` taken by the write-ahead log of the Raft log database.
@@ -34,22 +36,16 @@ impl DiskUsage {
     pub(super) fn measure(data_dir: &Path) -> io::Result<Self> {
         let (log, wal) = size_of(&data_dir.join("log")).unwrap_or_default();
         let (state, _) = size_of(&data_dir.join("state")).unwrap_or_default();
-        let (mut used, mut disk) = (size_of(data_dir)?.0, FileSystem::of(data_dir)?);
-        // An operator may have moved a database to another volume. The fullest volume decides.
+        let (mut used, disk) = (size_of(data_dir)?.0, FileSystem::of_data_dir(data_dir)?);
         for (name, bytes) in [("log", log), ("state", state)] {
-            let path = data_dir.join(name);
-            if path.is_symlink() {
+            if data_dir.join(name).is_symlink() {
                 used = used.saturating_add(bytes);
-            }
-            if let Ok(other) = FileSystem::of(&path)
-                && other.free < disk.free
-            {
-                disk = other;
             }
         }
         Ok(Self {
             used,
             disk,
+            state_disk: FileSystem::of(&data_dir.join("state")).unwrap_or(disk),
             wal,
             log: log.saturating_sub(wal),
             state,
@@ -64,6 +60,15 @@ impl DiskUsage {
             0 => usable,
             disk_max => usable.min(disk_max),
         }
+    }
+
+    /// Returns the usable space on the volume that stores the queues.
+    pub(super) fn usable_for_queues(self, config: &StorageConfig) -> u64 {
+        Self {
+            disk: self.state_disk,
+            ..self
+        }
+        .usable(config)
     }
 
     /// Returns whether enough of the usable space is taken to compact eagerly.
@@ -172,6 +177,19 @@ mod tests {
         let unlimited = StorageConfig::with_limits(Some(0), 0);
         assert!(usage(0, u64::MAX).shortage(&unlimited, true).is_none());
         assert!(!usage(0, u64::MAX).is_exhausted(&unlimited));
+    }
+
+    #[test]
+    fn a_small_volume_for_the_log_does_not_limit_the_queues() {
+        let config = StorageConfig::with_limits(Some(0), 0);
+        let split = DiskUsage {
+            state_disk: usage(9_000, 0).disk,
+            ..usage(100, 0)
+        };
+        assert_eq!(
+            (split.usable(&config), split.usable_for_queues(&config)),
+            (100, 9_000)
+        );
     }
 
     #[test]
