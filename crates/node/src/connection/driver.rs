@@ -102,7 +102,9 @@ impl Connection {
     /// Returns when the next pass is due even if nothing happens.
     fn next_wakeup(&self, reading: &Reading, held: bool) -> Option<Instant> {
         // A lease that expired and was renewed immediately is not announced.
-        let polls = !held || reading.polls || self.retained.wait() == ReadWait::FanOut;
+        let polls = !held
+            || reading.polls
+            || matches!(self.retained.wait(), ReadWait::FanOut | ReadWait::Disk);
         let unblocked = match reading.blocked {
             Some(Blocked::Rate(until)) => Some(until),
             Some(Blocked::Subscribing) => self

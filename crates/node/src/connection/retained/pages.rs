@@ -144,6 +144,9 @@ impl Connection {
         if !self.retained.round.admits_page(&queue) {
             return Ok(Some(ReadWait::Backlog));
         }
+        if self.lacks_disk_space() {
+            return Ok(Some(ReadWait::Disk));
+        }
         if self.awaits_page_permit() {
             return Ok(Some(ReadWait::Permit));
         }
@@ -172,6 +175,16 @@ impl Connection {
             self.send_page(page)?;
         }
         Ok(None)
+    }
+
+    /// Returns whether the next copies would be stored on a disk whose reserve is spent. The check of the
+    /// SUBSCRIBE is not enough, because a whole fleet passes it before the first copy is written.
+    fn lacks_disk_space(&self) -> bool {
+        if !self.retained.is_hosted() || !self.broker.resources.disk.is_exhausted() {
+            return false;
+        }
+        let next = self.retained.next_filters().next();
+        next.is_some_and(|(_, wanted, _)| wanted.granted != Qos::AtMostOnce)
     }
 
     fn awaits_page_permit(&mut self) -> bool {

@@ -85,6 +85,8 @@ pub(crate) enum ReadWait {
     FanOut,
     /// The pages that other connections of this node have in flight.
     Permit,
+    /// Disk space for the copies of a hosted session, which must be polled.
+    Disk,
     /// The client, to read its output.
     Output,
     /// The client, to read or acknowledge other messages. More of those may keep arriving.
@@ -134,7 +136,8 @@ enum Stage {
 
 impl ReadWait {
     fn depends_on_client(self) -> bool {
-        matches!(self, Self::Output | Self::Backlog)
+        // The client's acknowledgements may be what frees disk space.
+        matches!(self, Self::Output | Self::Backlog | Self::Disk)
     }
 }
 
@@ -199,7 +202,7 @@ impl RetainedReads {
     /// for an unreachable shard.
     pub(crate) fn precedes(&self, tag: u64) -> bool {
         let is_overdue = |(read, _): &(u64, ShardId)| !self.suback_deadlines.contains_key(read);
-        self.wait != ReadWait::Backlog
+        !matches!(self.wait, ReadWait::Backlog | ReadWait::Disk)
             && self.reads.range(..tag).next().is_some()
             && !self.barriers.values().any(is_overdue)
     }
