@@ -268,7 +268,8 @@ impl BridgeTask {
             record.shares_connection(bridge) && bridge.topics_going(Direction::In).next().is_some();
         let clean_start = is_new && !receives;
         let client_id = record.remote_client_id(bridge, self.direction);
-        let connect = remote::connect_packet(bridge, &client_id, clean_start)?;
+        let mut connect = remote::connect_packet(bridge, &client_id, clean_start)?;
+        connect.receive_maximum = client::remote_window(&self.broker.config);
         let mut remote = Remote::open(bridge, connect, &mut attempts.url).await?;
         // Only QoS 2 leaves packet identifiers behind.
         let has_qos_2 = bridge

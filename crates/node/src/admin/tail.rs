@@ -71,11 +71,20 @@ pub(super) async fn tail(
 async fn forward(mut messages: BoxStream<'static, Publish>, sender: &mpsc::Sender<Event>) {
     let mut missed = 0_u64;
     while let Some(publish) = messages.next().await {
+        let unread = UNREAD_MAX.saturating_sub(sender.capacity());
+        let topic_bytes = publish.topic.as_ref().map_or(0, |it| it.as_bytes().len());
         match sender.try_reserve() {
-            Ok(place) => place.send(to_event(&publish, std::mem::take(&mut missed))),
-            Err(_full) => missed = missed.saturating_add(1),
+            Ok(place) if has_room(unread, topic_bytes) => {
+                place.send(to_event(&publish, std::mem::take(&mut missed)))
+            }
+            Ok(_) | Err(_) => missed = missed.saturating_add(1),
         }
     }
+}
+
+/// Returns whether a message may wait behind `unread` others. The longer its topic, the fewer those may be.
+fn has_room(unread: usize, topic_bytes: usize) -> bool {
+    unread.saturating_mul(topic_bytes) < UNREAD_MAX * PREVIEW_BYTES_MAX
 }
 
 fn to_event(publish: &Publish, missed: u64) -> Event {
@@ -107,6 +116,12 @@ pub(super) fn preview(payload: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn few_messages_with_long_topics_wait_for_a_reader() {
+        assert!(has_room(UNREAD_MAX - 1, 1_000) && has_room(16, 65_535));
+        assert!(!has_room(17, 65_535));
+    }
 
     #[test]
     fn a_preview_is_limited_and_escapes_binary_data() {

@@ -16,6 +16,7 @@ use super::error::BridgeError;
 use super::forwarder::TargetLimits;
 use super::invalid;
 use super::requests::Requests;
+use crate::config::Config;
 use crate::transport::dial::{PACKET_BYTES_MAX, Stream};
 
 pub(super) const KEEP_ALIVE_S: u16 = 60;
@@ -55,6 +56,19 @@ pub(super) fn persistent_connect(
         receive_maximum: NonZeroU16::new(WINDOW),
         ..Connect::new(version, client_id)
     }
+}
+
+/// Returns how many messages the remote broker may have in flight. The bridge keeps them in memory while this
+/// cluster rejects them, so they may take four times the node's buffers, which by default is a quarter of
+/// its memory. Pausing the connection instead would also stop the acknowledgements that end a shortage.
+pub(super) fn remote_window(config: &Config) -> Option<NonZeroU16> {
+    let bytes = config.limits.buffers_max_bytes.saturating_mul(4);
+    let messages = bytes.checked_div(config.mqtt.max_packet_size.into())?;
+    NonZeroU16::new(
+        u16::try_from(messages)
+            .unwrap_or(WINDOW)
+            .clamp(WINDOW_BEFORE_5, WINDOW),
+    )
 }
 
 /// The read half of a connection.
@@ -297,5 +311,20 @@ impl Outgoing {
         self.writer.flush().await?;
         self.needs_flush = false;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_with_little_memory_accepts_fewer_messages_from_the_remote_broker() {
+        let window = |buffers_mib: u64| {
+            let mut config = Config::default();
+            config.limits.buffers_max_bytes = buffers_mib << 20;
+            remote_window(&config).unwrap().get()
+        };
+        assert_eq!([1, 32, 256, 1 << 20].map(window), [20, 128, 1_000, 1_000]);
     }
 }

@@ -8,6 +8,7 @@ use codec::{Packet, PacketId, Publish, Qos, TopicFilter, TopicName};
 use super::forwarder::{Forwarder, Output};
 use super::lifetime::Lifetime;
 use super::marks::Marks;
+use super::queue::memory_bytes;
 use crate::broker::Broker;
 use crate::cluster::Cluster;
 
@@ -18,7 +19,7 @@ const ECHO_BYTES_MAX: usize = 32 << 20;
 /// Further echoes are acknowledged immediately. Each takes a place in the remote broker's window,
 /// which may have only twenty, and a full window would stop all incoming messages.
 const WITHHELD_MAX: usize = 10;
-/// The memory that an echo needs besides its payload.
+/// The memory that an echo needs besides its content.
 const ECHO_OVERHEAD_BYTES: usize = 512;
 
 /// Decides in favor of the remote broker's order.
@@ -244,7 +245,7 @@ impl AssumedEchoes {
 }
 
 fn cost(echo: &Publish) -> usize {
-    echo.payload.len().saturating_add(ECHO_OVERHEAD_BYTES)
+    memory_bytes(echo).saturating_add(ECHO_OVERHEAD_BYTES)
 }
 
 #[cfg(test)]

@@ -40,6 +40,13 @@ const OVERTAKEN_MAX: usize = 50;
 /// After a late timer, the rate limit allows a burst that makes up for at most this much time.
 const PACE_SLACK: Duration = Duration::from_millis(10);
 
+/// Returns the memory of the topic, the payload and the properties of a message.
+pub(super) fn memory_bytes(publish: &Publish) -> usize {
+    let topic = publish.topic.as_ref().map_or(0, |it| it.as_bytes().len());
+    let pairs = size_of_val(publish.properties.user_properties.as_slice());
+    topic + publish.payload.len() + publish.properties.size() + pairs
+}
+
 #[derive(Debug)]
 struct QueuedMessage {
     /// Increases in the source's order.
@@ -87,7 +94,7 @@ pub(super) struct Queue {
     pace: Option<Duration>,
     /// Ordered by number.
     waiting: VecDeque<QueuedMessage>,
-    /// The size of their payloads.
+    /// The memory of their content.
     waiting_bytes: usize,
     /// The deadline and number of each waiting message that can expire.
     deadlines: BTreeSet<(Instant, u64)>,
@@ -252,7 +259,7 @@ impl Queue {
     }
 
     fn insert(&mut self, entry: QueuedMessage) {
-        self.waiting_bytes += entry.publish.payload.len();
+        self.waiting_bytes += memory_bytes(&entry.publish);
         let index = self.waiting.partition_point(|it| it.number < entry.number);
         self.superseded.add(&entry);
         self.deadlines.extend(entry.deadline());
@@ -261,7 +268,7 @@ impl Queue {
 
     fn remove(&mut self, index: usize) -> Option<QueuedMessage> {
         let entry = self.waiting.remove(index)?;
-        self.waiting_bytes -= entry.publish.payload.len();
+        self.waiting_bytes -= memory_bytes(&entry.publish);
         self.superseded.remove(&entry);
         if let Some(deadline) = entry.deadline() {
             self.deadlines.remove(&deadline);
