@@ -327,3 +327,35 @@ async fn a_slow_subscriber_on_another_node_slows_the_publishers_of_retained_valu
     };
     tokio::join!(all_of(devices), read_slowly);
 }
+
+#[tokio::test]
+async fn a_publisher_that_waits_for_a_slow_subscriber_still_gets_its_pings() {
+    let name = "a_publisher_that_waits_for_a_slow_subscriber_still_gets_its_pings";
+    let options = ClusterOptions {
+        limits: "queue_max_messages = 1000",
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let hub = ConnectOptions::transient("hub", V5).receive_maximum(1);
+    let mut hub = subscriber(&cluster, 2, &hub, Qos::AtLeastOnce).await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    publish_all(&mut source, Qos::AtLeastOnce, "t/x", &payloads("n", 0..245)).await;
+    let publish = async {
+        for id in 1..=80 {
+            let value = Sent::new("t/v", id.to_string(), Qos::AtLeastOnce).retained();
+            source.send(&value.packet(id, false)).await;
+            source.ping_barrier().await;
+        }
+    };
+    // At this pace, a paused publisher would get fewer than 80 of its messages through.
+    let read_slowly = async {
+        for _ in 0..50 {
+            hub.take_message().await;
+            let_pass(Duration::from_millis(400)).await;
+        }
+    };
+    tokio::select! {
+        () = publish => {}
+        () = read_slowly => panic!("the pings wait for the subscriber"),
+    }
+}

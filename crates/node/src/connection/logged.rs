@@ -55,6 +55,7 @@ impl Connection {
         if let Some(packet_id) = packet_id {
             self.publishes.begin(PendingPublish {
                 groups_tag,
+                uses_log: true,
                 bytes,
                 awaited,
                 matched,

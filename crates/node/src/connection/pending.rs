@@ -67,6 +67,8 @@ pub(super) struct PendingPublish {
     pub(super) awaited: u32,
     /// Whether a slow subscriber or a broadcast has delayed the acknowledgement.
     pub(super) is_held: bool,
+    /// Whether nodes take the message from a log, and so send no receipt.
+    pub(super) uses_log: bool,
     /// Whether at least one subscriber receives the message.
     pub(super) matched: bool,
     /// The reason to report to the publisher if the message was rejected, such as a full queue (if
@@ -180,6 +182,7 @@ impl PendingPublish {
             bytes: 0,
             awaited: 0,
             is_held: false,
+            uses_log: false,
             matched: false,
             refused: None,
             since: Instant::now(),
@@ -262,11 +265,27 @@ impl PendingPublishes {
         }
     }
 
-    /// Removes and returns the oldest PUBLISH if all of its responses have arrived.
-    pub(super) fn pop_completed(&mut self) -> Option<PendingPublish> {
-        let completed = self
-            .publishes
-            .pop_front_if(|publish| publish.awaited == 0)?;
+    /// Returns whether the oldest PUBLISH has all of its responses. After a pass, it then waits for a count
+    /// of held messages, whose changes cause no wakeup.
+    pub(super) fn has_completed(&self) -> bool {
+        self.publishes
+            .front()
+            .is_some_and(|oldest| oldest.awaited == 0)
+    }
+
+    /// Removes and returns the oldest PUBLISH if all of its responses have arrived. One that uses a log also
+    /// waits until more than `held_count` are in flight (`delivery/held_counts.rs`).
+    pub(super) fn pop_completed(
+        &mut self,
+        held_count: impl FnOnce() -> usize,
+    ) -> Option<PendingPublish> {
+        let in_flight = self.publishes.len();
+        let oldest = self.publishes.front_mut().filter(|it| it.awaited == 0)?;
+        if oldest.uses_log && in_flight <= held_count() {
+            oldest.is_held = true;
+            return None;
+        }
+        let completed = self.publishes.pop_front()?;
         self.bytes = self.bytes.saturating_sub(completed.bytes);
         sums::publishes_finished(1);
         count::acknowledged(completed.qos, completed.since.elapsed());
@@ -400,7 +419,8 @@ impl Connection {
 
     /// Sends the PUBACKs and PUBRECs that are due, in the order of the PUBLISHes.
     pub(super) fn acknowledge_publishes(&mut self) {
-        while let Some(publish) = self.publishes.pop_completed() {
+        let held_count = || self.local.held_count(&self.client.client_id);
+        while let Some(publish) = self.publishes.pop_completed(held_count) {
             self.publishes.last_acknowledged = self.arrived;
             let reason_code = match (publish.refused, publish.matched) {
                 (Some(cause), _) => cause.row().reason_code,

@@ -362,6 +362,7 @@ impl Connection {
         self.publishes.begin(PendingPublish {
             bytes,
             awaited: 1,
+            uses_log: true,
             matched,
             ..PendingPublish::new(tag, packet_id, Qos::ExactlyOnce)
         });

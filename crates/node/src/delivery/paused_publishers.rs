@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::base::thresholds::Threshold;
+use crate::delivery::held_counts::HeldCounts;
 use crate::metrics::count;
 
 /// The work of a message beyond its deliveries, which limits a publisher to about 1,000 messages.
@@ -20,10 +21,6 @@ const MESSAGE_WORK: usize = 256;
 const STORED_BYTES_PER_WORK: usize = 8;
 /// Bytes that take as long to write as one delivery takes.
 const WRITTEN_BYTES_PER_WORK: usize = 4096;
-
-/// The most publishers that are paused for a single message. Each change of the list sends all of it to
-/// the peers, and wakes the paused connections.
-const PAUSED_EARLY_MAX: usize = 1_024;
 
 /// The publishers that one node has paused.
 #[derive(Debug, Default)]
@@ -56,6 +53,7 @@ impl PausedPublishers {
 pub(crate) struct Debts {
     work: Mutex<HashMap<ClientId, usize>>,
     pub(crate) paused: PausedPublishers,
+    pub(crate) held: HeldCounts,
 }
 
 /// The debt for one message, which is settled on drop.
@@ -64,6 +62,8 @@ pub(crate) struct Debt {
     debts: Arc<Debts>,
     publisher: ClientId,
     work: usize,
+    /// Whether the message is in [`Debts::held`].
+    is_held: bool,
 }
 
 impl Debts {
@@ -78,41 +78,35 @@ impl Debts {
             .saturating_mul((bytes / WRITTEN_BYTES_PER_WORK).saturating_add(1))
             .saturating_add(bytes / STORED_BYTES_PER_WORK)
             .saturating_add(MESSAGE_WORK);
-        let mut debt = Debt {
+        let mut all = self.work.lock();
+        let total = all.entry(publisher.clone()).or_default();
+        *total = total.saturating_add(work);
+        let pause = |paused: &mut BTreeSet<ClientId>| paused.insert(publisher.clone());
+        if *total >= Threshold::PublisherWork.get() && self.paused.0.send_if_modified(pause) {
+            count::reached(Threshold::PublisherWork);
+        }
+        Debt {
             debts: Arc::clone(self),
             publisher: publisher.clone(),
-            work: 0,
-        };
-        debt.add(work);
-        debt
+            work,
+            is_held: false,
+        }
     }
 }
 
 impl Debt {
-    /// Pauses the publisher until this debt is settled, as a delayed acknowledgement would. The usual
-    /// allowance of each publisher would let a few of them overflow the queue of a slow subscriber.
-    pub(super) fn pause_publisher(&mut self) {
-        let paused = &self.debts.paused;
-        let has_room = paused.0.borrow().len() < PAUSED_EARLY_MAX;
-        if has_room || paused.contains(&self.publisher) {
-            self.add(Threshold::PublisherWork.get());
-        }
-    }
-
-    fn add(&mut self, work: usize) {
-        self.work = self.work.saturating_add(work);
-        let mut all = self.debts.work.lock();
-        let total = all.entry(self.publisher.clone()).or_default();
-        *total = total.saturating_add(work);
-        let pause = |paused: &mut BTreeSet<ClientId>| paused.insert(self.publisher.clone());
-        if *total >= Threshold::PublisherWork.get() && self.debts.paused.0.send_if_modified(pause) {
-            count::reached(Threshold::PublisherWork);
-        }
+    /// Delays an acknowledgement of the publisher until this debt is settled. Pausing comes too late for a
+    /// slow subscriber, whose queue a few publishers can fill before any of them has too much debt.
+    pub(super) fn delay_acknowledgement(&mut self) {
+        self.is_held = self.debts.held.add(&self.publisher);
     }
 }
 
 impl Drop for Debt {
     fn drop(&mut self) {
+        if self.is_held {
+            self.debts.held.remove(&self.publisher);
+        }
         let mut all = self.debts.work.lock();
         let Some(total) = all.get_mut(&self.publisher) else {
             return;
@@ -132,20 +126,6 @@ impl Drop for Debt {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn one_message_for_a_slow_subscriber_pauses_its_publisher_until_the_list_is_full() {
-        let (debts, mut owed) = (Arc::new(Debts::default()), Vec::new());
-        for number in 0..=PAUSED_EARLY_MAX {
-            let publisher = ClientId::new(&number.to_string()).unwrap();
-            let mut debt = debts.charge(&publisher, 1, 0);
-            debt.pause_publisher();
-            assert_eq!(debts.paused.contains(&publisher), number < PAUSED_EARLY_MAX);
-            owed.push(debt);
-        }
-        drop(owed);
-        assert!(debts.paused.0.borrow().is_empty());
-    }
 
     #[test]
     fn only_the_publisher_with_too_much_debt_is_paused_until_half_is_settled() {

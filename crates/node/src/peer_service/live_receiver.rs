@@ -18,11 +18,12 @@ use crate::base::proto::live_ack::Kind as AckKind;
 use crate::base::proto::live_frame::Kind as FrameKind;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{
-    LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, SharedOutcome,
-    SharedOutcomeKind,
+    HeldCounts, LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers,
+    SharedOutcome, SharedOutcomeKind,
 };
 use crate::cluster::Cluster;
 use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
+use crate::delivery::held_counts::Counts;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::with_deferred_wakeups;
 use crate::delivery::received::ReceivedItems;
@@ -49,6 +50,13 @@ pub(super) struct LiveReceiver {
     pub(super) receipts: Arc<Receipts>,
 }
 
+/// What the acknowledgements of a stream have said about publishers.
+#[derive(Default)]
+struct Reported {
+    paused: BTreeSet<ClientId>,
+    counts: Counts,
+}
+
 impl LiveReceiver {
     /// Processes items until the stream ends. Never waits for a client.
     pub(super) async fn run(
@@ -61,7 +69,8 @@ impl LiveReceiver {
         let mut must_acknowledge = false;
         let mut paused = self.local.registry.debts.paused.watch();
         paused.mark_changed();
-        let (mut reported, mut overdue) = (BTreeSet::new(), Vec::new());
+        let mut held = self.local.registry.debts.held.watch();
+        let (mut reported, mut overdue) = (Reported::default(), Vec::new());
         loop {
             let frame = tokio::select! {
                 biased;
@@ -69,12 +78,16 @@ impl LiveReceiver {
                 frame = frames.message() => frame?,
                 permit = acks.reserve(), if unacknowledged > 0 || must_acknowledge => {
                     let permit = permit.map_err(|_gone| Status::cancelled("stream closed"))?;
-                    permit.send(Ok(self.ack(upto, &paused.borrow(), &mut reported)));
+                    permit.send(Ok(self.ack(upto, &paused.borrow(), &held.borrow(), &mut reported)));
                     unacknowledged = 0;
                     must_acknowledge = false;
                     continue;
                 }
                 () = self.receipts.released(), if !must_acknowledge => {
+                    must_acknowledge = true;
+                    continue;
+                }
+                _ = held.changed(), if !must_acknowledge => {
                     must_acknowledge = true;
                     continue;
                 }
@@ -92,7 +105,7 @@ impl LiveReceiver {
             self.take_in_turns(batch).await?;
             unacknowledged = unacknowledged.saturating_add(taken);
             if unacknowledged >= ITEMS_PER_ACK_MAX || was_long {
-                let ack = self.ack(upto, &paused.borrow(), &mut reported);
+                let ack = self.ack(upto, &paused.borrow(), &held.borrow(), &mut reported);
                 acks.send(Ok(ack))
                     .await
                     .map_err(|_gone| Status::cancelled("stream closed"))?;
@@ -107,24 +120,35 @@ impl LiveReceiver {
         }
     }
 
-    /// Builds an acknowledgement. It lists the `paused` publishers if they are not those `reported`.
+    /// Builds an acknowledgement. It has the `paused` publishers and the `counts` if they have changed.
     fn ack(
         &self,
         upto: u64,
         paused: &BTreeSet<ClientId>,
-        reported: &mut BTreeSet<ClientId>,
+        counts: &Counts,
+        reported: &mut Reported,
     ) -> LiveAck {
         let ReceiptUpdates { held, released } = self.receipts.take();
-        let paused = (paused != reported).then(|| {
-            reported.clone_from(paused);
+        let paused = (*paused != reported.paused).then(|| {
+            reported.paused.clone_from(paused);
             let client_ids = paused.iter().map(|id| id.as_str().to_owned()).collect();
             PausedPublishers { client_ids }
+        });
+        let held_counts = (*counts != reported.counts).then(|| {
+            reported.counts.clone_from(counts);
+            let counts = counts
+                .iter()
+                .map(|(id, count)| (id.as_str().to_owned(), *count));
+            HeldCounts {
+                by_client_id: counts.collect(),
+            }
         });
         LiveAck {
             kind: Some(AckKind::Upto(upto)),
             held,
             released,
             paused,
+            held_counts,
         }
     }
 

@@ -136,6 +136,7 @@ impl Machine {
     }
 
     /// Returns the record for a key, if there is one in memory. Segments are not included.
+    #[expect(clippy::too_many_lines, reason = "one arm for each kind of key")]
     pub(crate) fn record(&self, key: &StateKey) -> Option<StateRecord> {
         match key {
             StateKey::Counters => Some(StateRecord::Counters {

@@ -59,7 +59,7 @@ impl Progress {
         if self.lagging.is_some()
             && let Hold::Debt(debt) = &mut hold
         {
-            debt.pause_publisher();
+            debt.delay_acknowledgement();
         }
         let unheld = match self.lagging {
             Some(lagging) => lagging.hold(hold).err(),
