@@ -4,6 +4,7 @@ mod bridge_outages;
 mod bridge_quotas;
 mod bridge_remotes;
 mod bridge_retained;
+mod bridge_sessions;
 mod bridged_clusters;
 mod bridges;
 mod comparison;

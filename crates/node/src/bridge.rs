@@ -276,10 +276,22 @@ impl BridgeTask {
             .topics_going(Direction::Out)
             .any(|it| it.qos == Qos::ExactlyOnce)
             && remote.limits(bridge).max_qos == Qos::ExactlyOnce;
-        if is_new && !clean_start && has_qos_2 && remote.link.connack.session_present {
-            remote.link.release_all().await.inspect_err(|_| {
-tracing::warn!(bridge = %bridge.name, "failed to release the packet IDs of the remote session; if this keeps failing, send at QoS 1, or remove exact_client_id");
-})?;
+        // A restore or a recovery has forgotten the handshakes that were open.
+        let has_unknown_ids = (is_new && !clean_start) || self.has_restored_queue();
+        if has_unknown_ids && has_qos_2 && remote.link.connack.session_present {
+            let released = remote.link.release_all().await;
+            if released.is_err() {
+                tracing::warn!(
+                    bridge = %bridge.name,
+                    "failed to release the packet IDs of the remote session; if this keeps failing, \
+                     send at QoS 1, or remove exact_client_id"
+                );
+            }
+            released?;
+        }
+        if record.shares_connection(bridge) && !receives {
+            remote.link.unsubscribe(&record.filters).await?;
+            Record::set_filters(&self.broker, bridge, Vec::new()).await?;
         }
         Ok(remote)
     }

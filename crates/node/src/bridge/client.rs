@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use codec::{
     Ack, Connack, Connect, Decoder, Limits, Packet, PacketId, ProtocolVersion, Qos, ReasonCode,
-    Utf8, encode,
+    TopicFilter, Unsubscribe, Utf8, encode,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
 use tokio::time::timeout;
@@ -159,7 +159,7 @@ impl Link {
         })
     }
 
-    /// Sends a SUBSCRIBE or an UNSUBSCRIBE to this cluster, and returns the codes of the response.
+    /// Sends a SUBSCRIBE or an UNSUBSCRIBE, and returns the codes of the response.
     ///
     /// # Errors
     /// The connection fails.
@@ -179,6 +179,26 @@ impl Link {
             }
             self.incoming.postponed.push_back(packet);
         }
+    }
+
+    /// Removes subscriptions, one per packet because some brokers limit that number.
+    ///
+    /// # Errors
+    /// The connection fails, or the broker does not respond in time.
+    pub(super) async fn unsubscribe(&mut self, filters: &[String]) -> Result<(), BridgeError> {
+        for filter in filters
+            .iter()
+            .flat_map(|it| TopicFilter::try_from(it.as_str()))
+        {
+            let unsubscribe = Packet::Unsubscribe(Unsubscribe {
+                packet_id: PacketId::MIN,
+                user_properties: Vec::new(),
+                filters: vec![filter],
+            });
+            let response = timeout(CONNACK_TIMEOUT, self.request(&unsubscribe)).await;
+            response.map_err(|_elapsed| BridgeError::KeepAliveTimeout)??;
+        }
+        Ok(())
     }
 
     /// Releases every packet identifier, so that the broker takes no QoS 2 message for the duplicate

@@ -195,6 +195,14 @@ impl BridgeTask {
         is_new(&self.filters())
     }
 
+    /// Returns whether this is an outgoing session that has not been opened since a restore or a recovery.
+    pub(super) fn has_restored_queue(&self) -> bool {
+        let cluster = &self.broker.cluster;
+        let shard = cluster.shards.shard(cluster.shard_of(&self.client_id));
+        self.has_queue()
+            && shard.is_some_and(|shard| shard.with_machine(|it| it.is_restored(&self.client_id)))
+    }
+
     fn has_queue(&self) -> bool {
         self.direction == Direction::Out
     }
@@ -218,7 +226,10 @@ impl BridgeTask {
     /// earlier release or [`expire_removed`] has set.
     pub(super) async fn prepare_session(&self) -> Result<(), BridgeError> {
         self.reclaim_session().await;
-        let (wanted, current) = (self.offline_subscriptions()?, self.filters());
+        let (wanted, current) = (
+            self.offline_subscriptions(self.has_new_session())?,
+            self.filters(),
+        );
         let is_outdated = self.has_queue()
             && (wanted.iter().any(|it| !current.contains(&it.filter))
                 || current
@@ -237,9 +248,11 @@ impl BridgeTask {
             NEVER_EXPIRES,
         )
         .await?;
-        if is_outdated {
-            // Only now is this node's replica of the session known to be current.
-            self.replace_subscriptions(&mut link, self.offline_subscriptions()?)
+        // Only now is this node's replica of the session known to be current. A restored session
+        // is reported as absent only once, so it counts as new from here on.
+        let is_new = self.has_new_session() || !link.connack.session_present;
+        if self.has_queue() {
+            self.replace_subscriptions(&mut link, self.offline_subscriptions(is_new)?)
                 .await?;
         }
         Ok(())
@@ -293,8 +306,8 @@ impl BridgeTask {
     }
 
     /// Returns the subscriptions of the outgoing session while the bridge is not connected.
-    fn offline_subscriptions(&self) -> Result<Vec<Subscription>, BridgeError> {
-        if !self.has_new_session() {
+    fn offline_subscriptions(&self, is_new: bool) -> Result<Vec<Subscription>, BridgeError> {
+        if !is_new {
             return self.subscriptions(|_| RetainHandling::SendIfNew);
         }
         let mark = TopicFilter::try_from(NEW_SESSION_FILTER).map(|filter| Subscription {

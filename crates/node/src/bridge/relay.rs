@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::{Duration, Instant};
 
-use codec::Packet;
+use codec::{Ack, Packet, Qos};
 use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 
 use super::client::{KEEP_ALIVE_S, Link};
@@ -15,6 +15,7 @@ use super::legs::{Inbound, Leg, Outbound};
 use super::remote::Remote;
 use crate::api::bridges::BridgeState;
 use crate::broker::Broker;
+use crate::connectors::bridges::DropCause;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -160,6 +161,24 @@ impl<'a> Relay<'a> {
                 outbound.execute(outputs, remote)
             }
             (_, Some(inbound), _) => inbound.on_remote_packet(packet, remote).await,
+            // The remote session still has messages for incoming topics that have been removed.
+            (Packet::Publish(publish), None, Some(outbound)) => {
+                let dropped = publish
+                    .topic
+                    .clone()
+                    .map(|it| Output::Dropped(it, DropCause::Unmapped));
+                outbound.execute(Vec::from_iter(dropped), remote)?;
+                match publish.packet_id.map(Ack::success) {
+                    Some(ack) if publish.qos == Qos::ExactlyOnce => {
+                        remote.enqueue(&Packet::Pubrec(ack))
+                    }
+                    Some(ack) => remote.enqueue(&Packet::Puback(ack)),
+                    None => Ok(()),
+                }
+            }
+            (Packet::Pubrel(ack), None, _) => {
+                remote.enqueue(&Packet::Pubcomp(Ack::success(ack.packet_id)))
+            }
             (_, None, _) => Err(unexpected(Side::Target, &packet)),
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use codec::PacketId;
+use codec::{ClientId, PacketId};
 use session::{DeliveryPhase, Session, SessionParts};
 
 use super::Machine;
@@ -22,6 +22,14 @@ const NUMBERS_SKIPPED: u64 = 1 << 32;
 const IDS_SKIPPED: u16 = 1 << 15;
 
 impl Machine {
+    /// Returns whether a session has lost its handshakes in a recovery, and has had no connection since.
+    #[must_use]
+    pub fn is_restored(&self, client_id: &ClientId) -> bool {
+        self.sessions
+            .get(client_id)
+            .is_some_and(|it| it.is_restored)
+    }
+
     /// Recovers this shard for a cluster of only the given members.
     pub(super) fn recover(&mut self, recover: Recover, effects: &mut Vec<Effect>) -> Response {
         // Recovery must leave no connection open, and no client is waiting.

@@ -1,0 +1,122 @@
+//! A bridge whose local session no longer matches its session at the remote broker.
+
+use bytes::BytesMut;
+use codec::{Ack, Connack, Decoder, Limits, Packet, PacketId, PacketType, ProtocolVersion, Qos};
+use testkit::{Cluster, wire};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use super::bridge_outages::{bridged, wait_state};
+use super::bridge_remotes::client;
+use super::bridges::IN_TIME;
+use crate::cli::commands::ask;
+use crate::harness::exchange::{Sent, take_up_to, texts};
+
+const V5: ProtocolVersion = ProtocolVersion::V5;
+
+/// The remote broker's end of one connection.
+struct Remote {
+    stream: TcpStream,
+    input: BytesMut,
+    decoder: Decoder,
+}
+
+impl Remote {
+    async fn accept(listener: &TcpListener, session_present: bool) -> Self {
+        let (stream, _) = timeout(IN_TIME, listener.accept()).await.unwrap().unwrap();
+        let decoder = Decoder::from_client(Limits::default());
+        let mut remote = Self {
+            stream,
+            input: BytesMut::new(),
+            decoder,
+        };
+        remote.wait_for(PacketType::Connect).await;
+        let connack = Connack {
+            session_present,
+            ..Connack::default()
+        };
+        remote.send(&Packet::Connack(Box::new(connack))).await;
+        remote
+    }
+
+    async fn send(&mut self, packet: &Packet) {
+        self.stream
+            .write_all(&wire::encode(packet, V5))
+            .await
+            .unwrap();
+    }
+
+    /// Returns the next packet of a type, and ignores the others.
+    async fn wait_for(&mut self, wanted: PacketType) -> Packet {
+        loop {
+            while let Some(packet) = self.decoder.decode(&mut self.input).unwrap() {
+                if packet.packet_type() == wanted {
+                    return packet;
+                }
+            }
+            let read = timeout(IN_TIME, self.stream.read_buf(&mut self.input)).await;
+            assert!(matches!(read, Ok(Ok(1..))), "no {wanted:?}: {read:?}");
+        }
+    }
+}
+
+async fn start(name: &'static str, topic: &str) -> (Cluster, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let site = bridged(name, address, &[topic], "exact_client_id = \"site\"").await;
+    (site, listener)
+}
+
+#[tokio::test]
+async fn a_new_message_under_an_unreleased_packet_id_is_no_duplicate() {
+    let name = "a_new_message_under_an_unreleased_packet_id_is_no_duplicate";
+    let (site, listener) = start(name, "t in 2").await;
+    let mut inside = client(site.mqtt(1), "inside").await;
+    inside.subscribe("t", Qos::ExactlyOnce).await;
+    for (payload, dup) in [("old", false), ("old", true), ("new", false)] {
+        let mut remote = Remote::accept(&listener, true).await;
+        remote
+            .send(&Sent::new("t", payload, Qos::ExactlyOnce).packet(1, dup))
+            .await;
+        remote.wait_for(PacketType::Pubrec).await;
+    }
+    assert_eq!(texts(&take_up_to(&mut inside, "new").await), ["old", "new"]);
+}
+
+#[tokio::test]
+async fn a_restored_bridge_releases_its_packet_ids_until_that_succeeds() {
+    let name = "a_restored_bridge_releases_its_packet_ids_until_that_succeeds";
+    let (mut site, listener) = start(name, "t out 2").await;
+    let _first = Remote::accept(&listener, false).await;
+    wait_state(&site, "connected").await;
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup");
+    ask(
+        site.admin(1),
+        &["backup", "create", backup.to_str().unwrap()],
+    )
+    .await;
+    site.restore(&backup).await;
+    for _ in 0..2 {
+        let mut remote = Remote::accept(&listener, true).await;
+        let first = remote.wait_for(PacketType::Pubrel).await;
+        assert_eq!(first, Packet::Pubrel(Ack::success(PacketId::MIN)));
+    }
+}
+
+#[tokio::test]
+async fn a_bridge_without_incoming_topics_drops_what_its_remote_session_has_queued() {
+    let name = "a_bridge_without_incoming_topics_drops_what_its_remote_session_has_queued";
+    let (site, listener) = start(name, "t out 1").await;
+    let mut remote = Remote::accept(&listener, false).await;
+    remote
+        .send(&Sent::new("removed", "x", Qos::ExactlyOnce).packet(1, false))
+        .await;
+    remote.wait_for(PacketType::Pubrec).await;
+    remote
+        .send(&Packet::Pubrel(Ack::success(PacketId::MIN)))
+        .await;
+    remote.wait_for(PacketType::Pubcomp).await;
+    assert_eq!(wait_state(&site, "connected").await[0]["dropped"], 1);
+}
