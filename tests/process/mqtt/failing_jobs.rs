@@ -218,3 +218,20 @@ async fn the_only_persistent_worker_gets_past_a_job_that_crashes_it() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn the_last_worker_keeps_its_jobs_after_it_has_unsubscribed() {
+    let cluster = start("the_last_worker_keeps_its_jobs_after_it_has_unsubscribed").await;
+    let options = session(true, "last", V5);
+    let mut worker = member(&cluster, 2, &options, "jobs").await;
+    publish(&cluster, "jobs", &payloads("n", 0..3)).await;
+    expect_publishes(&mut worker, 3).await;
+    worker.send_unsubscribe(GROUP).await;
+    worker.commit_barrier().await;
+    for _ in 0..2 {
+        worker.disconnect().await;
+        let_pass(Duration::from_secs(2)).await;
+        worker = connect(&cluster, 2, &options).await;
+        assert_eq!(expect_publishes(&mut worker, 3).await.len(), 3);
+    }
+}

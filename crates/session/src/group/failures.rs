@@ -30,7 +30,7 @@ pub(super) enum Blame {
     /// The job is not suspect, or the member had several suspect jobs.
     None,
     /// The job was the first of several suspect ones, and the member had kept it for long. The job
-    /// cannot die of this failure, but rests until the others have had their turn.
+    /// cannot die of this failure, but rests long enough for the others to have their turn.
     Possible,
     /// The job was the member's only suspect one.
     Likely,
@@ -203,11 +203,12 @@ impl Lender {
                 } else {
                     BACKOFF_MAX
                 };
-                let mut backoff = BACKOFF_MIN.saturating_mul(factor).min(max);
-                if blame == Blame::Possible {
-                    backoff = backoff.max(SUSPECT_TIMEOUT);
-                }
-                entry.review_at = Some(now.plus(backoff));
+                let min = if blame == Blame::Possible {
+                    SUSPECT_TIMEOUT
+                } else {
+                    BACKOFF_MIN
+                };
+                entry.review_at = Some(now.plus(min.saturating_mul(factor).min(max)));
                 entry.phase = Phase::Resting;
             }
         });

@@ -222,9 +222,10 @@ fn a_key_waits_only_once_for_suspect_jobs_that_are_never_acknowledged() {
 
 #[test]
 fn a_job_that_fails_slowly_stops_no_other_job() {
-    for (seconds_to_crash, seconds_to_restart) in [(1, 1), (12, 1), (60, 1), (600, 30)] {
+    for (seconds_to_crash, seconds_to_restart) in [(1, 1), (12, 1), (12, 11), (60, 1), (600, 30)] {
         let mut world = declared(1, 100, 5);
         publish(&mut world, 20, plain);
+        let mut crashes = 0;
         for _ in 0..2_000 {
             // The worker handles its jobs in order, and job 1 crashes it.
             match world.workers[0]
@@ -234,6 +235,7 @@ fn a_job_that_fails_slowly_stops_no_other_job() {
                 .map(|it| it.body.id)
             {
                 Some(1) => {
+                    crashes += 1;
                     for _ in 0..seconds_to_crash {
                         world.pass(1_000);
                         world.carry_all();
@@ -250,6 +252,7 @@ fn a_job_that_fails_slowly_stops_no_other_job() {
         }
         let dead = world.lender.dead(&group(0)).count();
         assert_eq!((world.unfinished(), dead), (1, 1), "{seconds_to_crash} s");
+        assert!(crashes <= 7, "{crashes} crashes after {seconds_to_crash} s");
     }
 }
 

@@ -122,7 +122,11 @@ fn return_commands(
             let groups = replica.with_machine(|it| it.returnable_groups(&client_id));
             is_finished = groups.is_empty();
             for group in groups {
-                let should_return = grace.was_resumed(&member)
+                // A group may end with its jobs once the member that has left it returns them.
+                let is_subscribed = replica
+                    .with_machine(|it| it.granted(&client_id, &group))
+                    .is_some();
+                let should_return = (is_subscribed && grace.was_resumed(&member))
                     || zero.with_machine(|it| it.has_other_member(&group, &client_id));
                 if should_return {
                     commands.push(

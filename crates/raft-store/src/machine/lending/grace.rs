@@ -141,7 +141,9 @@ impl Machine {
         let jobs = self.returnable_jobs(client_id);
         let mut outputs = Vec::new();
         for (position, group) in &jobs {
+            // A group that the session has left may have no other member, and would end with the jobs.
             if jobs.get(&overdue) == Some(group)
+                && self.granted(client_id, group).is_some()
                 && self.return_loan(client_id, *position, Outcome::Failed)
                 && let Some(session) = self
                     .sessions
