@@ -66,6 +66,7 @@ impl Bench {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: None,
             presence: None,
         };

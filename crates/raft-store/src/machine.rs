@@ -33,6 +33,7 @@
 //! | `wills`, `presence` | storing, scheduling and publishing wills; presence events, stored as wills |
 //! | `retained`, `retained_store` | versioned retained messages; their index and cache |
 //! | `logged`, `at_most_once` | messages that one entry stores and delivers; subscriptions at QoS 0 |
+//! | `packet_limit` | the largest packet that a session can have been sent |
 //! | `retained_read` | reads of retained messages for new subscriptions |
 //! | `bodies` | message bodies, in memory or on disk |
 //! | `storage`, `load`, `tables` | the state to and from keys and records; reads on demand |
@@ -46,6 +47,7 @@
 //! | `version` | the cluster version and the behavior that it enables |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use codec::{ClientId, Timestamp, Utf8};
@@ -84,6 +86,7 @@ mod logged;
 mod members;
 mod order;
 mod outbox;
+mod packet_limit;
 mod presence;
 mod publish;
 mod queries;
@@ -248,6 +251,8 @@ struct SessionRecord {
     confirmed: u64,
     /// The queue of a migrated group has the room of this many further queues.
     extra_queues: u32,
+    /// No message in flight whose packet is larger can have been sent.
+    packet_bytes_max: Option<NonZeroU32>,
     /// Deliveries from this position on are unsaved, so those that complete before the next save
     /// are never written. `u64::MAX` for a new session until its first save, because the tables may
     /// still contain deliveries of the client's previous session.

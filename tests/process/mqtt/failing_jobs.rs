@@ -7,9 +7,10 @@ use codec::{Packet, ProtocolVersion, Qos};
 use serde_json::Value;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until};
 
+use super::logged_messages::roles;
 use super::shared::{IN_TIME, connect, expect_publishes, good_member, member, session};
 use crate::cli::commands::{ask, ask_json};
-use crate::harness::scene::{payloads, publish_all, publisher, sharded};
+use crate::harness::scene::{options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const GROUP: &str = "$share/group/jobs";
@@ -234,4 +235,29 @@ async fn the_last_worker_keeps_its_jobs_after_it_has_unsubscribed() {
         worker = connect(&cluster, 2, &options).await;
         assert_eq!(expect_publishes(&mut worker, 3).await.len(), 3);
     }
+}
+
+#[tokio::test]
+async fn a_qos_2_job_that_is_too_large_passes_on_if_its_node_fails_before_the_decline() {
+    let name = "a_qos_2_job_that_is_too_large_passes_on_if_its_node_fails_before_the_decline";
+    let mut cluster = Cluster::start(name, options()).await;
+    let (leader, follower, _) = roles(&cluster).await;
+    let large = session(true, "large", V5);
+    member(&cluster, leader, &large, "jobs")
+        .await
+        .disconnect()
+        .await;
+    let small = ConnectOptions {
+        packet_bytes_max: NonZeroU32::new(500),
+        ..session(true, "small", V5)
+    };
+    let mut first = connect(&cluster, follower, &small).await;
+    first.subscribe(GROUP, Qos::ExactlyOnce).await;
+    let mut source = publisher(&cluster, leader, "source", V5).await;
+    cluster.suspend(follower).await;
+    source.publish_qos2(1, "jobs", &"x".repeat(600)).await;
+    cluster.kill(follower);
+    let _resumed = connect(&cluster, leader, &small).await;
+    let mut large = connect(&cluster, leader, &large).await;
+    assert_eq!(large.take_message().await.payload.len(), 600);
 }

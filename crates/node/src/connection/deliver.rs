@@ -197,7 +197,8 @@ impl Connection {
         stored: &StoredMessage,
         transmission: Transmission,
     ) -> Result<(), End> {
-        let is_declined = packet_id.is_some() && transmission.may_decline(delivery);
+        let is_declined = packet_id.is_some()
+            && (transmission.may_decline(delivery) || self.is_unsent_job(delivery, stored));
         if !is_declined {
             self.client
                 .message_dropped(&stored.message.topic, LossCause::TooLarge);
@@ -214,6 +215,29 @@ impl Connection {
             )?;
         }
         Ok(())
+    }
+
+    /// Returns whether a delivery is a job that was too large for the earlier connections too.
+    fn is_unsent_job(&self, delivery: &Delivery, stored: &StoredMessage) -> bool {
+        let shard = self.session_store.shard(&self.broker, &self.client);
+        let limit = shard
+            .and_then(|shard| shard.with_machine(|it| it.packet_limit(&self.client.client_id)));
+        let (Some(limit), Some(_)) = (limit, &delivery.share) else {
+            return false;
+        };
+        let header = PublishHeader {
+            dup: false,
+            qos: delivery.qos,
+            retain: delivery.retain,
+            packet_id: Some(PacketId::MIN),
+            topic_form: TopicForm::Name,
+            waited_s: 0,
+            subscription_identifiers: &delivery.identifiers,
+        };
+        let unstamped = stamp::unstamped(&stored.message);
+        let message = unstamped.as_ref().unwrap_or(&stored.message);
+        let bytes = encoded_publish_len(&header, message, self.client.version);
+        bytes.is_ok_and(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX) > limit.get())
     }
 
     /// Proposes the collected acknowledgements to the shard as one command.

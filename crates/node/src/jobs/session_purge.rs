@@ -89,6 +89,7 @@ async fn end_session(
         will: None,
         will_author: None,
         newest_known: None,
+        packet_bytes_max: None,
         // Connect as the session's owner, because no other user may end it.
         owner: view.owner.clone(),
         presence: None,

@@ -69,6 +69,7 @@ impl Machine {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: import.owner,
             presence: None,
         };

@@ -22,6 +22,7 @@ impl SessionRecord {
             widening: Widening::default(),
             confirmed: 0,
             extra_queues: 0,
+            packet_bytes_max: None,
             unsaved_from: u64::MAX,
             is_restored: false,
             is_changed: false,

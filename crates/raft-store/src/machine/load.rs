@@ -229,6 +229,7 @@ impl Machine {
                     widening,
                     confirmed,
                     extra_queues,
+                    packet_bytes_max,
                     queue,
                 },
             ) => {
@@ -245,6 +246,7 @@ impl Machine {
                     widening,
                     confirmed,
                     extra_queues,
+                    packet_bytes_max,
                     is_restored: restored,
                     is_changed: false,
                 };

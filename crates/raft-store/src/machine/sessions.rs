@@ -70,6 +70,7 @@ impl Machine {
         let (holder, clean_start) = (connect.holder, connect.clean_start);
         let client_id = self.stored_client_id(&connect.client_id);
         self.return_overdue_jobs(&client_id, effects);
+        let packet_bytes_max = self.packet_limit_after(&connect);
         let epoch = self.open_epoch(connect.presence);
         self.epoch_times.record(self.time, epoch);
         let newest_transient_former = self.newest_transient_connection(&client_id);
@@ -108,6 +109,7 @@ impl Machine {
             widening: Widening::default(),
             confirmed: 0,
             extra_queues: 0,
+            packet_bytes_max,
             is_restored: false,
             is_changed: false,
         };

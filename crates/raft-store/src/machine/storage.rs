@@ -36,6 +36,7 @@ impl SessionRecord {
             widening: self.widening,
             confirmed: self.confirmed,
             extra_queues: self.extra_queues,
+            packet_bytes_max: self.packet_bytes_max,
             queue: self.queue.as_deref().cloned(),
         }
     }

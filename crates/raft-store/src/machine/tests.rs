@@ -174,6 +174,7 @@ impl Tested {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: None,
             presence: None,
         };

@@ -221,6 +221,7 @@ mod tests {
                 will: None,
                 will_author: None,
                 newest_known: None,
+                packet_bytes_max: None,
                 owner: None,
                 presence: None,
             };

@@ -61,6 +61,8 @@ pub enum Feature {
     HashedTrackedTopics,
     /// The due time of a large will is a row, so that a disconnect does not rewrite the will.
     WillDueRows,
+    /// A session records the Maximum Packet Size of its connections.
+    PacketLimits,
 }
 
 impl Feature {
@@ -90,7 +92,8 @@ impl Feature {
             | Self::LoggedMessages
             | Self::CompletedTakeovers
             | Self::HashedTrackedTopics
-            | Self::WillDueRows => 9,
+            | Self::WillDueRows
+            | Self::PacketLimits => 9,
         }
     }
 

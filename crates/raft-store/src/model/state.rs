@@ -4,6 +4,7 @@
 //! its parts. Segments and bodies are read on demand.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -180,6 +181,8 @@ pub enum StateRecord {
         confirmed: u64,
         /// For a migrated group, the number of further queues whose room it has.
         extra_queues: u32,
+        /// No message in flight whose packet is larger can have been sent.
+        packet_bytes_max: Option<NonZeroU32>,
     },
     /// Unreleased QoS 2 packet IDs, ascending.
     Inbound(Vec<PacketId>),

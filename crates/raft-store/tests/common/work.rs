@@ -30,6 +30,7 @@ pub(crate) fn connect(name: &str, node: NodeId) -> Command {
         will: None,
         will_author: None,
         newest_known: None,
+        packet_bytes_max: None,
         owner: None,
         presence: None,
     }))

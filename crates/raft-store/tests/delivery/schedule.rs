@@ -338,6 +338,7 @@ impl Run {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: None,
             presence: None,
         };

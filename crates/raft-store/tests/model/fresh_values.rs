@@ -134,6 +134,7 @@ impl Race {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: None,
             presence: None,
         })));

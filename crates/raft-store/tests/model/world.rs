@@ -567,6 +567,7 @@ impl World {
             will,
             will_author: terms.has_name.then(|| "author".into()),
             newest_known: None,
+            packet_bytes_max: None,
             owner: terms.has_name.then(|| Utf8::try_from("alice").unwrap()),
             presence: None,
         };

@@ -105,6 +105,7 @@ pub(crate) fn connect(name: &str, holder: Holder, session_expiry_interval_s: u32
         will: None,
         will_author: None,
         newest_known: None,
+        packet_bytes_max: None,
         owner: None,
         presence: None,
     }))

@@ -404,6 +404,7 @@ impl Sharing {
             will,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: None,
             presence: None,
         };

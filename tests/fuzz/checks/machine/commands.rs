@@ -299,6 +299,7 @@ impl<'a> Commands<'a> {
             }),
             will_author: Some("author".into()),
             newest_known: None,
+            packet_bytes_max: None,
             owner: self.option(|it| Utf8::try_from(it.pick(["u", "v"])).expect("legal")),
             presence: None,
         }

@@ -170,6 +170,7 @@ fn connect(client: u8, clean_start: bool) -> Command {
         will: None,
         will_author: None,
         newest_known: None,
+        packet_bytes_max: None,
         owner: None,
         presence: None,
     }))

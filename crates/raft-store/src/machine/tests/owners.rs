@@ -33,6 +33,7 @@ impl Tested {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: user(name),
             presence: None,
         })))

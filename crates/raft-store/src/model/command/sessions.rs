@@ -1,5 +1,7 @@
 //! Parameters of the commands that change a session.
 
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
 use codec::{ClientId, Message, Qos, SubscriptionIdentifier, TopicFilter, TopicName, Utf8, Will};
 use session::{Lookahead, SessionLimits, Subscription};
@@ -34,6 +36,8 @@ pub struct Connect {
     /// The command is refused if the client has a newer epoch than this. Has no effect below cluster
     /// version 7.
     pub newest_known: Option<Epoch>,
+    /// The largest PUBLISH that the connection can be sent, measured without a Topic Alias.
+    pub packet_bytes_max: Option<NonZeroU32>,
 }
 
 /// The drafts of a connection's presence events. The leader completes each payload when it is due.

@@ -1,5 +1,7 @@
 //! Encoding of the commands that open, change and close a connection.
 
+use std::num::NonZeroU32;
+
 use session::Lookahead;
 
 use super::field::{
@@ -26,6 +28,7 @@ pub(super) fn connect_to_proto(connect: &Connect) -> proto::Connect {
         will: connect.will.as_ref().map(will_to_proto),
         will_author: connect.will_author.clone(),
         newest_known: connect.newest_known.map(|epoch| epoch.0),
+        packet_bytes_max: connect.packet_bytes_max.map_or(0, NonZeroU32::get),
         presence: connect.presence.as_deref().map(|presence| proto::Presence {
             connected: Some(will_to_proto(&presence.connected)),
             disconnected: Some(will_to_proto(&presence.disconnected)),
@@ -45,6 +48,7 @@ pub(super) fn connect_from_proto(connect: proto::Connect) -> Result<Connect, Enc
         will: connect.will.map(will_from_proto).transpose()?,
         will_author: connect.will_author,
         newest_known: connect.newest_known.map(Epoch),
+        packet_bytes_max: NonZeroU32::new(connect.packet_bytes_max),
         presence: connect.presence.map(presence_from_proto).transpose()?,
         owner: owner_from_proto("Connect.owner", connect.owner)?,
     })

@@ -1,5 +1,7 @@
 //! Encoding of state table values. A value has no type tag: its key determines its type.
 
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
 use codec::{PacketId, Timestamp, TopicFilter, TopicName};
 use prost::Message;
@@ -120,9 +122,11 @@ pub fn encode_record(record: &StateRecord) -> Vec<u8> {
             widening,
             confirmed,
             extra_queues,
+            packet_bytes_max,
         } => proto::SessionRecord {
             confirmed: *confirmed,
             extra_queues: *extra_queues,
+            packet_bytes_max: packet_bytes_max.map_or(0, NonZeroU32::get),
             own_window: widening.own_window.into(),
             lookahead: lookahead_to_proto(widening.lookahead),
             queue: queue.as_ref().map(queue_to_proto),
@@ -390,6 +394,7 @@ fn session_from_proto(session: proto::SessionRecord) -> Result<StateRecord, Enco
     Ok(StateRecord::Session {
         confirmed: session.confirmed,
         extra_queues: session.extra_queues,
+        packet_bytes_max: NonZeroU32::new(session.packet_bytes_max),
         widening: Widening {
             own_window: narrow("SessionRecord.own_window", session.own_window)?,
             lookahead: lookahead_from_proto(session.lookahead)?,

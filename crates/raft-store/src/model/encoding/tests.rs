@@ -258,6 +258,7 @@ fn a_batch_has_the_oldest_format_that_says_what_is_in_it() {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: owner.map(|name| Utf8::try_from(name).unwrap()),
             presence: None,
         })))

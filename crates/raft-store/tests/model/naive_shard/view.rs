@@ -155,6 +155,7 @@ fn client_records(client_id: &ClientId, client: &Client) -> Substance {
         widening: Default::default(),
         confirmed: 0,
         extra_queues: 0,
+        packet_bytes_max: None,
     };
     let mut records = Substance::new();
     records.insert(StateKey::Session(client_id.clone()), (record, None));

@@ -408,6 +408,7 @@ impl World {
             will: None,
             will_author: None,
             newest_known: None,
+            packet_bytes_max: None,
             owner: None,
             presence: None,
         }))

@@ -354,6 +354,7 @@ fn connect() -> BoxedStrategy<Connect> {
                         })
                     }),
                     will_author: will.as_ref().map(|will| will.message.payload.clone()),
+                    packet_bytes_max: u32::from(receive_maximum).try_into().ok(),
                     newest_known: will
                         .as_ref()
                         .map(|will| Epoch(will.delay_interval_s.into())),
@@ -820,6 +821,7 @@ pub(super) fn row() -> BoxedStrategy<(StateKey, StateRecord)> {
                 StateRecord::Session {
                     confirmed: epoch.0 / 2,
                     extra_queues: epoch.0.count_ones(),
+                    packet_bytes_max: epoch.0.leading_zeros().try_into().ok(),
                     widening: crate::model::state::Widening {
                         own_window,
                         lookahead,
