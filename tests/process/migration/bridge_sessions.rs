@@ -2,12 +2,12 @@
 
 use bytes::BytesMut;
 use codec::{Ack, Connack, Decoder, Limits, Packet, PacketId, PacketType, ProtocolVersion, Qos};
-use testkit::{Cluster, wire};
+use testkit::{Cluster, ClusterOptions, wire};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use super::bridge_outages::{bridged, wait_state};
+use super::bridge_outages::{bridged, single, wait_state};
 use super::bridge_remotes::client;
 use super::bridges::IN_TIME;
 use crate::cli::commands::ask;
@@ -119,4 +119,31 @@ async fn a_bridge_without_incoming_topics_drops_what_its_remote_session_has_queu
         .await;
     remote.wait_for(PacketType::Pubcomp).await;
     assert_eq!(wait_state(&site, "connected").await[0]["dropped"], 1);
+}
+
+#[tokio::test]
+async fn a_bridge_disconnects_from_a_remote_broker_that_sends_more_than_it_can_hold() {
+    let name = "a_bridge_disconnects_from_a_remote_broker_that_sends_more_than_it_can_hold";
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("mqtt://{}", listener.local_addr().unwrap());
+    let options = ClusterOptions {
+        auth: format!("[[bridge]]\nname = \"m\"\nurl = {url:?}\ntopics = [\"t in 2\"]"),
+        limits: "buffers_max_bytes = \"5MiB\"",
+        ..single()
+    };
+    let site = Cluster::start(name, options).await;
+    let mut remote = Remote::accept(&listener, false).await;
+    // Without a PUBREL, the window of the cluster stays full.
+    let message = Sent::new("t", "x".repeat(50_000), Qos::ExactlyOnce);
+    for id in 1..=2_000 {
+        let packet = wire::encode(&message.packet(id, false), V5);
+        if remote.stream.write_all(&packet).await.is_err() {
+            break;
+        }
+    }
+    Remote::accept(&listener, true).await;
+    assert!(
+        site.node_log(1)
+            .contains("more messages than this node can hold")
+    );
 }

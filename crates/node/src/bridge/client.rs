@@ -58,17 +58,17 @@ pub(super) fn persistent_connect(
     }
 }
 
-/// Returns how many messages the remote broker may have in flight. The bridge keeps them in memory while this
-/// cluster rejects them, so they may take four times the node's buffers, which by default is a quarter of
-/// its memory. Pausing the connection instead would also stop the acknowledgements that end a shortage.
+/// Returns the memory for incoming messages that this cluster has yet to accept: four times the node's
+/// buffers, which by default is a quarter of its memory, and at least the smallest window.
+pub(super) fn incoming_bytes_max(config: &Config) -> u64 {
+    let least = u64::from(WINDOW_BEFORE_5) * u64::from(config.mqtt.max_packet_size);
+    config.limits.buffers_max_bytes.saturating_mul(4).max(least)
+}
+
+/// Returns how many messages the remote broker may have in flight, so that they fit that memory.
 pub(super) fn remote_window(config: &Config) -> Option<NonZeroU16> {
-    let bytes = config.limits.buffers_max_bytes.saturating_mul(4);
-    let messages = bytes.checked_div(config.mqtt.max_packet_size.into())?;
-    NonZeroU16::new(
-        u16::try_from(messages)
-            .unwrap_or(WINDOW)
-            .clamp(WINDOW_BEFORE_5, WINDOW),
-    )
+    let messages = incoming_bytes_max(config).checked_div(config.mqtt.max_packet_size.into())?;
+    NonZeroU16::new(u16::try_from(messages).unwrap_or(WINDOW).min(WINDOW))
 }
 
 /// The read half of a connection.

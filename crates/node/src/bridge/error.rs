@@ -39,6 +39,10 @@ pub(super) enum BridgeError {
     ConnectRefused(ReasonCode),
     #[error("the session of the bridge in this cluster has ended")]
     SessionEnded,
+    #[error(
+        "the remote broker has sent more messages than this node can hold until the cluster accepts them: lower its window"
+    )]
+    TooManyWaiting,
     #[error("this cluster rejected all subscriptions")]
     SubscriptionsRejected,
     #[error(

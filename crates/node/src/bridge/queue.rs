@@ -254,6 +254,10 @@ impl Queue {
         self.is_long() && self.paced_until > Some(now)
     }
 
+    pub(super) fn waiting_bytes(&self) -> u64 {
+        u64::try_from(self.waiting_bytes).unwrap_or(u64::MAX)
+    }
+
     fn is_long(&self) -> bool {
         self.waiting.len() >= WAITING_MAX || self.waiting_bytes >= WAITING_BYTES_MAX
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use codec::{Ack, Packet, Qos};
 use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 
-use super::client::{KEEP_ALIVE_S, Link};
+use super::client::{KEEP_ALIVE_S, Link, incoming_bytes_max};
 use super::error::{BridgeError, Side};
 use super::forwarder::{Forwarder, Output, unexpected};
 use super::legs::{Inbound, Leg, Outbound};
@@ -79,9 +79,9 @@ impl<'a> Relay<'a> {
             .legs()
             .filter_map(|it| it.forwarder.queue().resumes_at(now))
             .min();
+        let may_receive = self.may_receive()?;
         let remote = &mut self.remote.link;
         let (inbound, outbound) = (self.inbound.as_mut(), self.outbound.as_mut());
-        let may_receive = inbound.as_ref().is_none_or(|it| !it.leg.local.is_full());
         // A forwarded packet identifier must not equal that of a pending SUBSCRIBE.
         let may_send = !remote.is_full()
             && outbound
@@ -120,6 +120,25 @@ impl<'a> Relay<'a> {
             _ = tick.tick() => self.on_tick().await?,
         }
         self.assume_echoes()
+    }
+
+    /// Returns whether to read from the remote broker, which may exceed the bridge's Receive Maximum.
+    ///
+    /// # Errors
+    /// Too many messages wait, and this cluster is accepting none. A longer pause would also stop the
+    /// acknowledgements that may end that wait, so the remote broker must send the messages again.
+    fn may_receive(&self) -> Result<bool, BridgeError> {
+        let Some(Inbound { leg, .. }) = &self.inbound else {
+            return Ok(true);
+        };
+        let queue = leg.forwarder.queue();
+        if queue.waiting_bytes() <= incoming_bytes_max(&self.broker.config) {
+            return Ok(!leg.local.is_full());
+        }
+        if queue.oldest_unacknowledged().is_none() {
+            return Err(BridgeError::TooManyWaiting);
+        }
+        Ok(false)
     }
 
     fn assume_echoes(&mut self) -> Result<(), BridgeError> {
