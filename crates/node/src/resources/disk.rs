@@ -34,6 +34,7 @@ const QUEUE_SHARE_BYTES_MIN: u64 = 1 << 20;
 pub(crate) struct Disk {
     is_short: AtomicBool,
     is_exhausted: AtomicBool,
+    stops_replays: AtomicBool,
     queue_share_bytes: AtomicU64,
 }
 
@@ -46,6 +47,11 @@ impl Disk {
     /// Returns whether space is too low even for wills.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.is_exhausted.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the retained messages for persistent sessions must wait for disk space.
+    pub(crate) fn stops_replays(&self) -> bool {
+        self.stops_replays.load(Ordering::Relaxed)
     }
 
     /// Returns the size up to which this disk lets one queue grow; 0 before the first check.
@@ -139,6 +145,9 @@ impl Resources {
         self.disk
             .is_exhausted
             .store(is_exhausted, Ordering::Relaxed);
+        self.disk
+            .stops_replays
+            .store(usage.stops_replays(config), Ordering::Relaxed);
         self.cluster.shards.set_disk_space(DiskSpace {
             usable_bytes: usage.usable(config),
             tight_free_bytes: (is_short || usage.is_tight(config)).then_some(free),

@@ -177,10 +177,10 @@ impl Connection {
         Ok(None)
     }
 
-    /// Returns whether the next copies would be stored on a disk whose reserve is spent. The check of the
+    /// Returns whether the next copies would be stored on a disk that is almost full. The check of the
     /// SUBSCRIBE is not enough, because a whole fleet passes it before the first copy is written.
     fn lacks_disk_space(&self) -> bool {
-        if !self.retained.is_hosted() || !self.broker.resources.disk.is_exhausted() {
+        if !self.retained.is_hosted() || !self.broker.resources.disk.stops_replays() {
             return false;
         }
         let next = self.retained.next_filters().next();

@@ -101,11 +101,21 @@ impl DiskUsage {
         None
     }
 
+    /// Returns whether replays must stop storing their copies. They write far faster than wills, and so
+    /// leave the whole working space to the compaction that frees those copies.
+    pub(super) fn stops_replays(self, config: &StorageConfig) -> bool {
+        self.disk.free < self.working_space(config) || self.is_exhausted(config)
+    }
+
+    fn working_space(self, config: &StorageConfig) -> u64 {
+        let total = self.disk.total;
+        config.working_space(total).min(config.min_free(total))
+    }
+
     /// Returns whether the reserve for wills is spent: a quarter of the working space is taken, or
     /// `disk_max` is exceeded by [`WILL_RESERVE_BYTES`].
     pub(super) fn is_exhausted(self, config: &StorageConfig) -> bool {
-        let total = self.disk.total;
-        let working = config.working_space(total).min(config.min_free(total));
+        let working = self.working_space(config);
         let max_used = config.disk_max.saturating_add(WILL_RESERVE_BYTES);
         self.disk.free < working / 4 * 3 || (config.disk_max > 0 && self.used > max_used)
     }
@@ -198,6 +208,8 @@ mod tests {
         let is_exhausted = |free, used| usage(free * MIB, used * MIB).is_exhausted(&config);
         assert!(!is_exhausted(384, 0) && is_exhausted(383, 0));
         assert!(!is_exhausted(5_000, 1_128) && is_exhausted(5_000, 1_129));
+        let stops_replays = |free, used| usage(free * MIB, used * MIB).stops_replays(&config);
+        assert!(!stops_replays(512, 1_128) && stops_replays(511, 0) && stops_replays(5_000, 1_129));
     }
 
     #[test]
