@@ -231,6 +231,9 @@ impl BridgeTask {
         };
         let mut relay = Relay::new(&self.broker, remote, self.bridge.response_timeout);
         if let Some(task) = incoming {
+            if task.has_unreleased_ids() {
+                relay.remote.link.verify_session().await?;
+            }
             relay.inbound = Some(task.open_inbound(&relay.remote, &record, attempts).await?);
         }
         if let Some(task) = outgoing {
@@ -335,8 +338,9 @@ impl BridgeTask {
         is_new: bool,
         attempts: &Attempts,
     ) -> Result<Outbound<'_>, BridgeError> {
+        let is_restored = self.has_restored_queue();
         let mut local = self.connect_local(false).await?;
-        if !is_new && !local.connack.session_present {
+        if !is_new && !is_restored && !local.connack.session_present {
             return Err(BridgeError::SessionEnded);
         }
         // A remote broker that has lost the session may have lost its retained messages too.

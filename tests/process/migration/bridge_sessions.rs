@@ -74,8 +74,14 @@ async fn a_new_message_under_an_unreleased_packet_id_is_no_duplicate() {
     let (site, listener) = start(name, "t in 2").await;
     let mut inside = client(site.mqtt(1), "inside").await;
     inside.subscribe("t", Qos::ExactlyOnce).await;
-    for (payload, dup) in [("old", false), ("old", true), ("new", false)] {
+    // The DUP flags are misleading, and only the silence shows that the third session is a new one.
+    for (payload, dup) in [("old", false), ("old", false), ("new", true)] {
         let mut remote = Remote::accept(&listener, true).await;
+        if payload == "new" {
+            remote.wait_for(PacketType::Pingreq).await;
+            remote.send(&Packet::Pingresp).await;
+            remote.wait_for(PacketType::Subscribe).await;
+        }
         remote
             .send(&Sent::new("t", payload, Qos::ExactlyOnce).packet(1, dup))
             .await;

@@ -28,6 +28,8 @@ const WINDOW: u16 = 1_000;
 const BRIDGE_BIT: u8 = 0x80;
 /// The timeout for sending CONNECT and receiving CONNACK.
 const CONNACK_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a broker may take to resend its unfinished messages.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// With this many bytes buffered for either broker, the bridge stops reading from the source.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The number of messages in flight to an MQTT 3.1.1 broker, which cannot report its limit. This is
@@ -181,6 +183,33 @@ impl Link {
         }
     }
 
+    /// Checks a Session Present flag, given that the earlier session had unfinished QoS 2 messages for the
+    /// bridge. The flag is also set for a session that was created by an attempt whose CONNACK was lost.
+    /// That session has no subscription yet, and stays silent, while the earlier one must resend
+    /// [MQTT-4.4.0-1].
+    ///
+    /// # Errors
+    /// The connection fails, or the broker does not respond in time.
+    pub(super) async fn verify_session(&mut self) -> Result<(), BridgeError> {
+        if !self.connack.session_present {
+            return Ok(());
+        }
+        let first = if let Ok(packet) = timeout(RESEND_TIMEOUT, self.incoming.next()).await {
+            packet?
+        } else {
+            // The silence may be that of the network.
+            self.outgoing.enqueue(&Packet::Pingreq)?;
+            self.outgoing.flush().await?;
+            self.incoming.next_unless_silent().await?
+        };
+        if first == Packet::Pingresp {
+            self.connack.session_present = false;
+        } else {
+            self.incoming.postponed.push_front(first);
+        }
+        Ok(())
+    }
+
     /// Removes subscriptions, one per packet because some brokers limit that number.
     ///
     /// # Errors
@@ -299,6 +328,18 @@ impl Incoming {
         match self.postponed.pop_front() {
             Some(packet) => Ok(packet),
             None => self.read().await,
+        }
+    }
+
+    /// Reads the next packet, for as long as its bytes keep arriving.
+    async fn next_unless_silent(&mut self) -> Result<Packet, BridgeError> {
+        loop {
+            if let Ok(packet) = timeout(CONNACK_TIMEOUT, self.next()).await {
+                return packet;
+            }
+            if self.last_received.elapsed() >= CONNACK_TIMEOUT {
+                return Err(BridgeError::KeepAliveTimeout);
+            }
         }
     }
 

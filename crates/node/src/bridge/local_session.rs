@@ -203,6 +203,12 @@ impl BridgeTask {
             && shard.is_some_and(|shard| shard.with_machine(|it| it.is_restored(&self.client_id)))
     }
 
+    /// Returns whether the session has accepted QoS 2 messages whose PUBREL has not arrived.
+    pub(super) fn has_unreleased_ids(&self) -> bool {
+        let stored = self.session().and_then(|it| it.stored);
+        stored.is_some_and(|it| it.awaiting_pubrel > 0)
+    }
+
     fn has_queue(&self) -> bool {
         self.direction == Direction::Out
     }

@@ -42,7 +42,6 @@ impl Connection {
         if self.is_stalled(publish.qos) || self.is_skipped_by_drain(publish.qos) {
             return Ok(());
         }
-        self.release_stale_id(&publish);
         // Do not reject the duplicate of a message accepted under earlier ACL rules. The client
         // would reuse a packet ID that its session still holds.
         let was_taken = publish.qos == Qos::ExactlyOnce

@@ -1,6 +1,6 @@
 //! Handles the PUBREL of a publisher.
 
-use codec::{Ack, Packet, PacketId, Publish, Qos, ReasonCode};
+use codec::{Ack, Packet, PacketId, ReasonCode};
 use raft_store::Command;
 use session::{Input, Output};
 
@@ -18,8 +18,14 @@ impl Connection {
                 if !hosted.awaiting_pubrel.remove(&packet_id) {
                     self.publishes.check_pubrel(packet_id)?;
                 }
-                let tag = self.propose_release(packet_id);
+                let tag = self.tag();
                 self.publishes.releases.insert(tag, packet_id);
+                let command = Command::Release {
+                    client_id: self.client.client_id.clone(),
+                    epoch: self.client.epoch,
+                    packet_id,
+                };
+                self.command(self.client.shard, tag, &command);
                 return Ok(());
             }
             SessionStore::Transient(session) => {
@@ -40,32 +46,6 @@ impl Connection {
         }
         self.send_pubcomp(packet_id, reason_code);
         Ok(())
-    }
-
-    /// Releases the packet ID of a bridge's QoS 2 message that has no DUP flag, and so is new. The remote
-    /// broker reports the loss of its session only once, and the bridge may have missed that CONNACK.
-    pub(super) fn release_stale_id(&mut self, publish: &Publish) {
-        if !self.client.origin.is_bridge || publish.dup || publish.qos != Qos::ExactlyOnce {
-            return;
-        }
-        if let SessionStore::Hosted(hosted) = &mut self.session_store
-            && let Some(packet_id) = publish.packet_id
-            && hosted.awaiting_pubrel.remove(&packet_id)
-        {
-            self.propose_release(packet_id);
-        }
-    }
-
-    /// Releases a packet ID in the shard of a hosted session, and returns the tag of the command.
-    fn propose_release(&mut self, packet_id: PacketId) -> u64 {
-        let tag = self.tag();
-        let command = Command::Release {
-            client_id: self.client.client_id.clone(),
-            epoch: self.client.epoch,
-            packet_id,
-        };
-        self.command(self.client.shard, tag, &command);
-        tag
     }
 
     pub(super) fn send_pubcomp(&mut self, packet_id: PacketId, reason_code: ReasonCode) {
