@@ -36,6 +36,7 @@ pub(crate) fn claimed_user(first: &[u8]) -> Option<String> {
 pub(crate) struct Exchange {
     session: Session<Name>,
     has_started: bool,
+    has_first_message: bool,
     is_finished: bool,
 }
 
@@ -99,6 +100,7 @@ impl Scram {
         Ok(Exchange {
             session: server.start_suggested(method)?,
             has_started: false,
+            has_first_message: false,
             is_finished: false,
         })
     }
@@ -108,18 +110,17 @@ impl Exchange {
     /// Processes the client's Authentication Data. In SCRAM the client sends the first message, so
     /// a client that starts without data receives an empty challenge.
     pub(crate) fn step(&mut self, data: Option<&[u8]>) -> ScramStep {
-        if data.is_none() && !self.has_started {
-            self.has_started = true;
+        if !std::mem::replace(&mut self.has_started, true) && data.is_none() {
             return ScramStep::Continue(Vec::new());
         }
-        self.has_started = true;
+        let data = data.unwrap_or_default();
+        let is_first = !std::mem::replace(&mut self.has_first_message, true);
+        self.is_finished |= !has_attributes(data, is_first);
         if self.is_finished {
             return ScramStep::Refused;
         }
         let mut response = Vec::new();
-        let state = self
-            .session
-            .step(Some(data.unwrap_or_default()), &mut response);
+        let state = self.session.step(Some(data), &mut response);
         // The library must not be called again after it has finished or failed.
         self.is_finished = !matches!(state, Ok(State::Running));
         match state {
@@ -137,6 +138,16 @@ impl Exchange {
             }
         }
     }
+}
+
+/// Returns whether each field of a message has the form `X=`, apart from the short forms in the header of the
+/// first message (RFC 5802, section 7). The library panics on a shorter field.
+fn has_attributes(message: &[u8], is_first: bool) -> bool {
+    let mut fields = message.split(|byte| *byte == b',').enumerate();
+    fields.all(|field| match field {
+        (0, b"n" | b"y") | (1, b"") => is_first,
+        (_, attribute) => attribute.get(1) == Some(&b'='),
+    })
 }
 
 impl fmt::Debug for Exchange {
@@ -347,6 +358,28 @@ mod tests {
                 exchange.step(Some(b"c=biws,r=other,p=AAAA")),
                 ScramStep::Refused
             );
+        }
+    }
+
+    #[test]
+    fn no_truncated_message_causes_a_panic() {
+        let scram = scram(&["alice"]);
+        let first = b"n,a=alice,n=alice,r=nonce,x=y";
+        for message in [
+            &first[..],
+            b"n,,n=a=2C,r=,",
+            b"p=x,,m=y",
+            b"c=biws,r=x,x=y,p=AAAA",
+            b"c=,,p=",
+        ] {
+            for length in 0..=message.len() {
+                for earlier in [None, Some(&b"n,,n=alice,r=nonce"[..])] {
+                    let mut exchange = scram.start().unwrap();
+                    exchange.step(earlier);
+                    let step = exchange.step(Some(&message[..length]));
+                    assert!(!matches!(step, ScramStep::Accepted { .. }));
+                }
+            }
         }
     }
 

@@ -53,6 +53,7 @@ const PROTOCOL: Failure = Failure::refused(RejectCause::Protocol);
 
 /// Exchanges AUTH packets with a client whose CONNECT has an Authentication Method. Other clients
 /// are never sent AUTH [MQTT-4.12.0-6]. The whole exchange is limited to `mqtt.connect_timeout`.
+/// `admit` may reject each message of the client before it is processed.
 ///
 /// # Errors
 /// Returns a [`Failure`]. The caller must send the CONNACK.
@@ -61,12 +62,13 @@ pub(super) async fn authenticate(
     policy: &AccessPolicy,
     wire: &mut Wire,
     connect: &Connect,
+    admit: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<Proof, Failure> {
     let Some(method) = &connect.authentication_method else {
         return Err(PROTOCOL);
     };
     let exchange = start(policy, method)?;
-    let exchanged = exchange_packets(exchange, wire, connect, method);
+    let exchanged = exchange_packets(exchange, wire, connect, method, admit);
     let timed = timeout(broker.config.mqtt.connect_timeout, exchanged).await;
     timed.unwrap_or(Err(Failure::Gone))
 }
@@ -91,9 +93,13 @@ async fn exchange_packets(
     wire: &mut Wire,
     connect: &Connect,
     method: &Utf8,
+    mut admit: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<Proof, Failure> {
     let mut data = connect.authentication_data.clone();
     loop {
+        if let Some(message) = &data {
+            admit(message)?;
+        }
         match exchange.step(data.as_deref()) {
             ScramStep::Continue(challenge) => {
                 let auth = auth(ReasonCode::ContinueAuthentication, method, challenge);

@@ -153,29 +153,35 @@ impl Login<'_> {
             connect,
             origin,
         } = self;
-        let claimed = connect.authentication_data.as_deref();
-        let claimed = claimed.and_then(scram::claimed_user);
-        let claimed = claimed.as_deref();
-        // Use the canonical name so that all spellings share one throttle entry.
-        let users = policy.scram.as_ref();
-        let known = claimed.and_then(|name| users?.name(name));
-        let claimed = known.or(claimed);
-        check_throttle(broker, origin, claimed)?;
         let throttle = &broker.authentication.logins.throttle;
         let device = Device {
             source: origin.address.ip(),
-            user: claimed,
+            user: None,
             client_id: connect.client_id.as_str(),
         };
-        if !throttle.admits_device(device, Instant::now()) {
-            return Err(THROTTLED);
-        }
-        let outcome = enhanced_auth::authenticate(broker, policy, wire, connect).await;
+        let mut claimed: Option<String> = None;
+        // The proof is checked against the throttle too, because other exchanges may have failed meanwhile.
+        let admit = |message: &[u8]| {
+            if claimed.is_none()
+                && let Some(name) = scram::claimed_user(message)
+            {
+                // Use the canonical name so that all spellings share one throttle entry.
+                let known = policy.scram.as_ref().and_then(|users| users.name(&name));
+                claimed = Some(known.unwrap_or(&name).to_owned());
+            }
+            let user = claimed.as_deref();
+            if !throttle.admits_device(Device { user, ..device }, Instant::now()) {
+                return Err(THROTTLED);
+            }
+            check_throttle(broker, origin, user)
+        };
+        let outcome = enhanced_auth::authenticate(broker, policy, wire, connect, admit).await;
         match &outcome {
             Ok(proof) => record_attempt(broker, origin, Some(&proof.identity.user), true),
             Err(Failure::Refused(refused)) if refused.cause == RejectCause::Authentication => {
-                throttle.device_failed(device, Instant::now());
-                record_attempt(broker, origin, claimed, false);
+                let user = claimed.as_deref();
+                throttle.device_failed(Device { user, ..device }, Instant::now());
+                record_attempt(broker, origin, user, false);
             }
             Err(Failure::Refused(_) | Failure::Gone) => {}
         }
