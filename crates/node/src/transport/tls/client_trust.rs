@@ -99,10 +99,13 @@ impl ClientTrust {
     /// # Errors
     /// A CRL is invalid, or none belongs to any of `cas`.
     pub(super) fn with_crls(mut self, cas: &[Certificate], file: &[u8]) -> Result<Self, CrlError> {
-        let crls = crl::parse_file(file)?;
+        let mut crls = crl::parse_file(file)?;
         let mut latest = BTreeMap::new();
-        for (number, crl) in (1_usize..).zip(&crls) {
+        for (number, crl) in (1_usize..).zip(&mut crls) {
             let signer = signer(crl, cas).map_err(|defect| CrlError::Invalid { number, defect })?;
+            crl.signer_key = signer
+                .and_then(|at| cas.get(at))
+                .map(|ca| ca.public_key.clone());
             if signer.is_none() {
                 let issuer = crl.validity.issuer.clone();
                 self.warnings.push(TrustWarning::UnknownIssuer(issuer));
@@ -129,10 +132,7 @@ impl ClientTrust {
     /// An older CRL would undo a revocation.
     pub(super) fn check_replaces(&self, previous: &Self, now_s: i64) -> Result<(), CrlError> {
         let is_rolled_back = |old: &&Crl| {
-            let successors = self
-                .crls
-                .iter()
-                .filter(|new| (&new.issuer, &new.scope) == (&old.issuer, &old.scope));
+            let successors = self.crls.iter().filter(|new| new.is_in_series_of(old));
             let newest = successors.map(|new| new.validity.this_update).max();
             let issued = old.validity.this_update;
             newest.is_some_and(|newest| newest < issued && issued <= now_s)

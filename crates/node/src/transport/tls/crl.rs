@@ -35,6 +35,8 @@ pub(super) struct Crl {
     pub(super) issuer: CanonicalName,
     pub(super) validity: CrlValidity,
     pub(super) scope: Scope,
+    /// The public key of the CA in `client_ca` that has signed this CRL, if any has.
+    pub(super) signer_key: Option<Vec<u8>>,
     revoked: HashSet<Fingerprint>,
     /// The bytes that the signature covers.
     signed: Vec<u8>,
@@ -158,6 +160,13 @@ pub(super) fn parse_file(content: &[u8]) -> Result<Vec<Crl>, CrlError> {
 }
 
 impl Crl {
+    /// Returns whether one of two CRLs replaces the other. During a key rotation, two CAs have one name.
+    pub(super) fn is_in_series_of(&self, other: &Self) -> bool {
+        let keys = self.signer_key.as_ref().zip(other.signer_key.as_ref());
+        (&self.issuer, &self.scope) == (&other.issuer, &other.scope)
+            && keys.is_none_or(|(own, other)| own == other)
+    }
+
     /// Parses the CRL at the start of `der`, and returns it with the bytes that follow it.
     fn parse(der: &[u8]) -> Result<(Self, &[u8]), Defect> {
         let (rest, parsed) = parse_x509_crl(der).map_err(|_error| Defect::Malformed)?;
@@ -182,6 +191,7 @@ impl Crl {
             signed: signed.to_vec(),
             signature: parsed.signature_value.data.to_vec(),
             algorithms: signature_algorithms(der)?,
+            signer_key: None,
             checked_keys: Mutex::new(Vec::new()),
         };
         Ok((crl, rest))

@@ -289,3 +289,15 @@ fn the_issuer_of_a_crl_may_be_encoded_differently() {
     };
     assert_eq!((verify(7), verify(8)), (Err(Reason::Revoked), Ok(())));
 }
+
+#[test]
+fn the_crl_of_another_ca_with_the_same_name_is_no_successor() {
+    let [old, new] = ["one"; 2].map(Authority::new);
+    let both = format!("{}{}", old.pem(), new.pem());
+    let in_use = trust(&both, current(&old, &[7]) + &current(&new, &[])).unwrap();
+    let issued_s = in_use.validities()[0].this_update;
+    let rolled_back = trust(&both, expired(&old, &[]) + &current(&new, &[])).unwrap();
+    assert!(rolled_back.check_replaces(&in_use, issued_s).is_err());
+    let without_old = trust(new.pem(), expired(&new, &[])).unwrap();
+    assert_eq!(without_old.check_replaces(&in_use, issued_s), Ok(()));
+}
