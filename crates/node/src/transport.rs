@@ -136,7 +136,7 @@ impl Gate {
         mut stream: TcpStream,
         origin: &mut Origin,
     ) -> Result<Transport, Refusal> {
-        self.read_proxy_header(&mut stream, origin).await?;
+        let peer = self.read_proxy_header(&mut stream, origin).await?;
         match self.kind {
             ListenerKind::Mqtt | ListenerKind::Unix => expect(WireProtocol::Mqtt, &stream).await?,
             ListenerKind::Mqtts | ListenerKind::Wss => expect(WireProtocol::Tls, &stream).await?,
@@ -145,23 +145,26 @@ impl Gate {
         }
         Ok(match self.kind {
             ListenerKind::Mqtt | ListenerKind::Unix => Transport::Tcp(stream),
-            ListenerKind::Mqtts => Transport::Tls(Box::new(self.encrypt(stream, origin).await?)),
+            ListenerKind::Mqtts => {
+                Transport::Tls(Box::new(self.encrypt(stream, peer, origin).await?))
+            }
             ListenerKind::Ws => Transport::Ws(Box::new(self.upgrade(stream, origin).await?)),
             ListenerKind::Wss => {
-                let encrypted = self.encrypt(stream, origin).await?;
+                let encrypted = self.encrypt(stream, peer, origin).await?;
                 Transport::Wss(Box::new(self.upgrade(encrypted, origin).await?))
             }
         })
     }
 
-    /// Reads the PROXY header, if the listener expects one, and applies it to `origin`.
+    /// Reads the PROXY header, if the listener expects one, and applies it to `origin`. Returns who is at
+    /// the other end of a TLS handshake on this stream.
     async fn read_proxy_header(
         &self,
         stream: &mut (impl AsyncRead + Unpin),
         origin: &mut Origin,
-    ) -> Result<(), Refusal> {
+    ) -> Result<TlsPeer, Refusal> {
         if !self.proxied {
-            return Ok(());
+            return Ok(TlsPeer::Client);
         }
         let header = proxy::read_header(stream)
             .await
@@ -173,12 +176,17 @@ impl Gate {
         if self.identity_from == IdentityFrom::CertificateCn {
             origin.certificate_identity = header.common_name.map(Into::into);
         }
-        Ok(())
+        Ok(if header.terminates_tls {
+            TlsPeer::Proxy
+        } else {
+            TlsPeer::Client
+        })
     }
 
     async fn encrypt(
         &self,
         stream: TcpStream,
+        peer: TlsPeer,
         origin: &mut Origin,
     ) -> Result<TlsStream<TcpStream>, Refusal> {
         let failed = |error| refusal(RejectCause::Tls, error);
@@ -195,6 +203,7 @@ impl Gate {
         origin.certificate = verified.map_err(failed)?.map(Arc::new);
         if let Some(presented) = presented.and_then(<[_]>::first)
             && self.identity_from != IdentityFrom::Username
+            && peer == TlsPeer::Client
         {
             // Reject a certificate without a name, or the client could claim any user in CONNECT.
             let identity = certificate::identity(presented, self.identity_from).map_err(failed)?;
@@ -218,6 +227,14 @@ impl Gate {
         }
         Ok(upgraded)
     }
+}
+
+/// Who presents the certificate in a TLS handshake.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TlsPeer {
+    Client,
+    /// A proxy that encrypts the connection again. Its certificate does not identify its clients.
+    Proxy,
 }
 
 /// Peeks at the first bytes of a socket.

@@ -26,6 +26,8 @@ const LINE_START: &[u8] = b"PROXY ";
 /// connection, or on an earlier one whose TLS session it resumed. After a resumption, some proxies
 /// set only the second flag.
 const CERTIFICATE_PRESENTED: u8 = 0x02 | 0x04;
+/// The flag in the SSL TLV for a client that has connected over TLS.
+const CLIENT_USES_TLS: u8 = 0x01;
 /// The start of the SSL TLV: one byte of flags, and four that are 0 if the certificate was
 /// verified.
 const TLS_FLAGS_BYTES: usize = 5;
@@ -38,6 +40,8 @@ pub(super) struct ProxyHeader {
     pub(super) address: Option<SocketAddr>,
     /// The common name of the client certificate, if the proxy has verified it.
     pub(super) common_name: Option<String>,
+    /// Whether the client's TLS connection ends at the proxy.
+    pub(super) terminates_tls: bool,
     /// Whether the connection is the proxy's own, such as a health check.
     is_own: bool,
 }
@@ -137,16 +141,21 @@ fn parse_fields(bytes: &[u8]) -> io::Result<ProxyHeader> {
         )),
         v2::Addresses::Unspecified | v2::Addresses::Unix(_) => None,
     };
-    let mut common_name = None;
+    let (mut common_name, mut terminates_tls) = (None, false);
     for field in header.tlvs() {
         let field = field.map_err(|error| invalid(&error.to_string()))?;
         if field.kind == v2::Type::SSL as u8 {
             common_name = verified_common_name(&field.value)?;
+            terminates_tls = field
+                .value
+                .first()
+                .is_some_and(|flags| flags & CLIENT_USES_TLS != 0);
         }
     }
     Ok(ProxyHeader {
         address,
         common_name,
+        terminates_tls,
         is_own: false,
     })
 }
