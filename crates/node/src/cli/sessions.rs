@@ -263,6 +263,26 @@ fn kick_one(api: &Api, id: &str, purge: bool, format: OutputFormat) -> Result<()
     Ok(())
 }
 
+/// Returns for how long a client must have been offline, if a filter matches only such clients.
+fn offline_min_s(filter: &str) -> Option<u64> {
+    let of_condition = |condition: &str| match condition.split_once('=')? {
+        ("offline", seconds) => seconds.parse().ok(),
+        ("connected", "false") => Some(0),
+        _ => None,
+    };
+    filter.split(',').filter_map(of_condition).max()
+}
+
+/// Returns whether a client that was listed as offline has connected since, which can be minutes ago.
+fn has_returned(api: &Api, id: &str, offline_min_s: Option<u64>) -> Result<bool, CliError> {
+    let Some(offline_min_s) = offline_min_s else {
+        return Ok(false);
+    };
+    let details: Document<ClientDetails> = api.get(&format!("{CLIENTS_PATH}/{}", escaped(id)))?;
+    let offline_s = details.client.session.as_ref().and_then(|it| it.offline_s);
+    Ok(details.client.connected || offline_s.is_some_and(|seconds| seconds < offline_min_s))
+}
+
 fn kick_all(
     api: &ApiArguments,
     filter: &str,
@@ -280,6 +300,7 @@ fn kick_all(
         format!("{filter},connected=true")
     };
     let skips_internal = reserved::are_skipped_by(&filter);
+    let offline_min_s = offline_min_s(&filter);
     let matching = List {
         api: &api,
         path: CLIENTS_PATH,
@@ -293,10 +314,11 @@ fn kick_all(
     let (mut done, mut failed) = (0_usize, 0_usize);
     let mut last_error = None;
     for id in ids {
-        let error = if purge {
-            delete_session(&api, &id).err()
-        } else {
-            disconnect(&api, &id).err()
+        let error = match has_returned(&api, &id, offline_min_s) {
+            Ok(true) => continue,
+            Ok(false) if purge => delete_session(&api, &id).err(),
+            Ok(false) => disconnect(&api, &id).err(),
+            Err(error) => Some(error),
         };
         match error {
             None => done += 1,
