@@ -34,7 +34,8 @@ const QUEUE_SHARE_BYTES_MIN: u64 = 1 << 20;
 pub(crate) struct Disk {
     is_short: AtomicBool,
     is_exhausted: AtomicBool,
-    stops_replays: AtomicBool,
+    /// The bytes that replays may still store before the next check.
+    replay_allowance: AtomicU64,
     queue_share_bytes: AtomicU64,
 }
 
@@ -51,7 +52,15 @@ impl Disk {
 
     /// Returns whether the retained messages for persistent sessions must wait for disk space.
     pub(crate) fn stops_replays(&self) -> bool {
-        self.stops_replays.load(Ordering::Relaxed)
+        self.replay_allowance.load(Ordering::Relaxed) == 0
+    }
+
+    /// Records that a replay stores this many bytes.
+    pub(crate) fn record_replayed(&self, bytes: u64) {
+        let spend = |left: u64| Some(left.saturating_sub(bytes));
+        self.replay_allowance
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend)
+            .ok();
     }
 
     /// Returns the size up to which this disk lets one queue grow; 0 before the first check.
@@ -84,7 +93,13 @@ pub(crate) async fn watch(resources: Arc<Resources>) {
                 }
             }
             // Keep the previous state: if the disk is faulty, the writes will report it.
-            Ok(Err(error)) => tracing::warn!(%error, "failed to read disk usage"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "failed to read disk usage");
+                resources
+                    .disk
+                    .replay_allowance
+                    .store(u64::MAX, Ordering::Relaxed);
+            }
             Err(_) => return,
         }
         ticks::pause(interval).await;
@@ -146,8 +161,8 @@ impl Resources {
             .is_exhausted
             .store(is_exhausted, Ordering::Relaxed);
         self.disk
-            .stops_replays
-            .store(usage.stops_replays(config), Ordering::Relaxed);
+            .replay_allowance
+            .store(usage.replay_allowance(config), Ordering::Relaxed);
         self.cluster.shards.set_disk_space(DiskSpace {
             usable_bytes: usage.usable(config),
             tight_free_bytes: (is_short || usage.is_tight(config)).then_some(free),

@@ -342,6 +342,8 @@ impl Connection {
                 if copy.qos == Qos::AtMostOnce {
                     at_most_once.push(DeferredCopy { read, copy, after });
                 } else {
+                    let bytes = u64::try_from(copy.message.stored_bytes()).unwrap_or(u64::MAX);
+                    self.broker.resources.disk.record_replayed(bytes);
                     queued.push(copy);
                 }
             }

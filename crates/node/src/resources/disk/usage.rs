@@ -11,6 +11,8 @@ use crate::config::StorageConfig;
 const HYSTERESIS_DIVISOR: u64 = 20;
 /// What wills may add beyond `storage.disk_max`.
 const WILL_RESERVE_BYTES: u64 = 128 << 20;
+/// Replays may take this fraction of the remaining space per check. Each copy is written several times.
+const REPLAY_DIVISOR: u64 = 32;
 /// The leading bits of a disk share that are kept. It then changes in steps of at most an eighth,
 /// each of which is a log entry.
 const SHARE_BITS: u32 = 4;
@@ -101,10 +103,15 @@ impl DiskUsage {
         None
     }
 
-    /// Returns whether replays must stop storing their copies. They write far faster than wills, and so
-    /// leave the whole working space to the compaction that frees those copies.
-    pub(super) fn stops_replays(self, config: &StorageConfig) -> bool {
-        self.disk.free < self.working_space(config) || self.is_exhausted(config)
+    /// Returns the bytes that replays may store until the next check. They can write far faster than the
+    /// disk is checked, and must leave the working space to the compaction that frees their copies.
+    pub(super) fn replay_allowance(self, config: &StorageConfig) -> u64 {
+        let mut room = self.disk.free.saturating_sub(self.working_space(config));
+        if config.disk_max > 0 {
+            let max_used = config.disk_max.saturating_add(WILL_RESERVE_BYTES);
+            room = room.min(max_used.saturating_sub(self.used));
+        }
+        room / REPLAY_DIVISOR
     }
 
     fn working_space(self, config: &StorageConfig) -> u64 {
@@ -208,8 +215,12 @@ mod tests {
         let is_exhausted = |free, used| usage(free * MIB, used * MIB).is_exhausted(&config);
         assert!(!is_exhausted(384, 0) && is_exhausted(383, 0));
         assert!(!is_exhausted(5_000, 1_128) && is_exhausted(5_000, 1_129));
-        let stops_replays = |free, used| usage(free * MIB, used * MIB).stops_replays(&config);
-        assert!(!stops_replays(512, 1_128) && stops_replays(511, 0) && stops_replays(5_000, 1_129));
+        let allowance =
+            |(free, used)| usage(free * MIB, used * MIB).replay_allowance(&config) / MIB;
+        assert_eq!(
+            [(544, 0), (512, 0), (5_000, 1_064), (5_000, 1_128)].map(allowance),
+            [1, 0, 2, 0]
+        );
     }
 
     #[test]
