@@ -277,6 +277,8 @@ pub enum WriteError {
 fn directory_advice(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::StorageFull {
         "free some space or inodes (see `df` and `df -i`), or enlarge the disk"
+    } else if error.kind() == io::ErrorKind::AlreadyExists {
+        "the path must be a directory; if the path is a symbolic link, mount or create its target"
     } else {
         "the directory and its parent must be writable by the user that runs holdfast"
     }

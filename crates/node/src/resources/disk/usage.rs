@@ -56,7 +56,12 @@ impl DiskUsage {
 
     /// Returns the size that the data directory may reach before space is low.
     pub(super) fn usable(self, config: &StorageConfig) -> u64 {
-        let reachable = self.disk.free.saturating_add(self.used);
+        // Part of the directory may be on another volume.
+        let reachable = self
+            .disk
+            .free
+            .saturating_add(self.used)
+            .min(self.disk.total);
         let usable = reachable.saturating_sub(config.min_free(self.disk.total));
         match config.disk_max {
             0 => usable,
