@@ -374,6 +374,10 @@ impl Connection {
         let is_too_large = |header: &PublishHeader<'_>| {
             encoded_publish_len(header, message, version).unwrap_or(usize::MAX) > max
         };
+        // A QoS 2 job stays with its session once sent, and the next connection has no aliases.
+        if max < usize::MAX && delivery.qos == Qos::ExactlyOnce && delivery.share.is_some() {
+            header.topic_form = TopicForm::Name;
+        }
         // Skip the size calculation if the client has no limit.
         if max < usize::MAX && is_too_large(&header) {
             // Defining an alias adds three bytes, so try again without it.

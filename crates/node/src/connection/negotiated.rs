@@ -20,7 +20,6 @@ use crate::config::QueueStorage;
 use crate::connection::admission::{Admitted, keep_alive};
 use crate::connection::enhanced_auth::{Identity, Proof};
 use crate::connection::reason_string::{self, Recipient};
-use crate::connection::topic_aliases;
 use crate::metrics::causes::RejectCause;
 use crate::transport::Origin;
 
@@ -207,7 +206,7 @@ impl Negotiated {
             }),
             will_author: connect.will.as_ref().map(|will| author(will).encode()),
             newest_known: None,
-            packet_bytes_max: topic_aliases::largest_packet(connect),
+            packet_bytes_max: connect.maximum_packet_size,
             owner: admitted.principal.user.clone(),
             presence: has_events.then(|| presence::drafts(&subject)).flatten(),
         }

@@ -1,23 +1,14 @@
 //! The Topic Aliases of one connection, in both directions. They end with it [MQTT-3.3.2-7].
 
 use std::collections::BTreeMap;
-use std::num::{NonZeroU16, NonZeroU32};
+use std::num::NonZeroU16;
 
-use codec::{Connect, TopicForm, TopicName};
+use codec::{TopicForm, TopicName};
 use lru::LruCache;
 
 /// Each connection keeps its own copy of a topic that has an alias. The broker defines no alias for
 /// a longer topic than this, and a client's alias for one counts toward the buffer budget.
 const SHORT_TOPIC_BYTES_MAX: usize = 512;
-
-/// Returns the largest PUBLISH that a client can be sent, measured without the savings of an alias.
-pub(super) fn largest_packet(connect: &Connect) -> Option<NonZeroU32> {
-    let limit = connect.maximum_packet_size?;
-    if connect.topic_alias_maximum.unwrap_or(0) == 0 {
-        return Some(limit);
-    }
-    limit.checked_add(u32::try_from(SHORT_TOPIC_BYTES_MAX).ok()?)
-}
 
 /// Aliases that the client has defined.
 #[derive(Debug, Default)]
