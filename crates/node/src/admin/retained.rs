@@ -31,8 +31,8 @@ use crate::cluster::proposal::propose;
 
 /// The maximum number of shard reads per request. A read may find no matching message.
 const READS_MAX: usize = 256;
-/// The maximum size of the messages returned by one shard read.
-const READ_BYTES_MAX: u64 = 1024 * 1024;
+/// The maximum size of the messages that a request reads ahead, in all shards together.
+const BUFFERED_BYTES_MAX: u64 = 1024 * 1024;
 /// The maximum number of topics that one request clears.
 const CLEARED_MAX: usize = 10_000;
 /// The number of topics that are cleared together.
@@ -113,65 +113,49 @@ impl<'a> Scan<'a> {
         }
     }
 
+    /// Advances the shard that is furthest behind, until that shard has a message.
     fn next(&mut self) -> ScanResult {
-        if !self.fill() {
-            // Resume at the lowest position of the unread shards, so that no message is skipped.
-            let waiting = self.shards.iter().filter(|buffer| buffer.is_unread());
-            let resume_after = waiting.map(|buffer| buffer.after.as_ref());
-            let least = resume_after.min_by(|a, b| {
-                let bytes = |topic: Option<&TopicName>| topic.map(TopicName::to_bytes);
-                bytes(*a).cmp(&bytes(*b))
-            });
-            return ScanResult::LimitReached(least.flatten().cloned());
-        }
-        let first = self
-            .shards
-            .iter_mut()
-            .filter(|buffer| !buffer.page.is_empty())
-            .min_by(|a, b| {
-                let topic = |buffer: &ShardBuffer| {
-                    buffer
-                        .page
-                        .front()
-                        .map(|stored| stored.message.topic.to_bytes())
-                };
-                topic(a).cmp(&topic(b))
-            });
-        let message = first.and_then(|buffer| Some((buffer.shard, buffer.page.pop_front()?)));
-        message.map_or(ScanResult::End, ScanResult::Message)
-    }
-
-    /// Reads ahead in every shard. Returns false if the request has reached [`READS_MAX`], or the
-    /// disk has failed.
-    fn fill(&mut self) -> bool {
-        for buffer in &mut self.shards {
-            while buffer.is_unread() {
-                if self.reads >= READS_MAX {
-                    return false;
-                }
-                self.reads = self.reads.saturating_add(1);
-                let Some(shard) = self.broker.cluster.shards.shard(buffer.shard) else {
-                    buffer.at_end = true;
-                    continue;
-                };
-                let after = buffer.after.as_ref();
-                let Some(page) = shard.retained(self.filter, after, self.items_max, READ_BYTES_MAX)
-                else {
-                    return false;
-                };
-                buffer.at_end = page.continue_after.is_none();
-                buffer.after = page.continue_after;
-                buffer.page = page.messages.into();
+        let shards = &self.broker.cluster.shards;
+        let bytes_max = BUFFERED_BYTES_MAX.div_ceil(u64::from(shards.count()));
+        loop {
+            let unfinished = self.shards.iter_mut().filter(|it| !it.is_finished());
+            let Some(buffer) = unfinished.min_by(|a, b| a.position().cmp(&b.position())) else {
+                return ScanResult::End;
+            };
+            if let Some(stored) = buffer.page.pop_front() {
+                return ScanResult::Message((buffer.shard, stored));
             }
+            if self.reads >= READS_MAX {
+                return ScanResult::LimitReached(buffer.after.clone());
+            }
+            self.reads = self.reads.saturating_add(1);
+            let Some(shard) = shards.shard(buffer.shard) else {
+                buffer.at_end = true;
+                continue;
+            };
+            let after = buffer.after.as_ref();
+            let Some(page) = shard.retained(self.filter, after, self.items_max, bytes_max) else {
+                // The disk has failed.
+                return ScanResult::LimitReached(buffer.after.clone());
+            };
+            buffer.at_end = page.continue_after.is_none();
+            buffer.after = page.continue_after;
+            buffer.page = page.messages.into();
         }
-        true
     }
 }
 
 impl ShardBuffer {
-    /// Returns whether the shard must be read before the scan can continue.
-    fn is_unread(&self) -> bool {
-        self.page.is_empty() && !self.at_end
+    fn is_finished(&self) -> bool {
+        self.page.is_empty() && self.at_end
+    }
+
+    /// Returns the topic that the shard has reached, and whether the shard has passed that topic.
+    fn position(&self) -> (Option<&str>, bool) {
+        match self.page.front() {
+            Some(stored) => (Some(stored.message.topic.as_str()), false),
+            None => (self.after.as_ref().map(TopicName::as_str), true),
+        }
     }
 }
 
