@@ -70,6 +70,10 @@ struct BridgeTask {
     client_id: ClientId,
 }
 
+/// After this many failures to release its packet IDs, a restored bridge that receives nothing starts a
+/// new remote session. Some brokers close the connection when they get an unknown PUBREL.
+const FAILED_RELEASES_MAX: u32 = 3;
+
 /// What one connection attempt passes on to the next.
 #[derive(Debug, Default)]
 struct Attempts {
@@ -81,6 +85,8 @@ struct Attempts {
     suspicion: Suspicion,
     /// Consecutive connections that ended right after retained messages were sent again.
     failed_resends: u32,
+    /// Connections that ended while the remote session's packet IDs were being released.
+    failed_releases: u32,
     /// The retained messages that the remote broker is known to have received.
     confirmed: Versions,
 }
@@ -269,7 +275,10 @@ impl BridgeTask {
         // A clean start would discard the incoming queue.
         let receives =
             record.shares_connection(bridge) && bridge.topics_going(Direction::In).next().is_some();
-        let clean_start = is_new && !receives;
+        // A restore or a recovery has forgotten the handshakes that were open.
+        let is_restored = self.has_restored_queue();
+        let cannot_release = is_restored && attempts.failed_releases >= FAILED_RELEASES_MAX;
+        let clean_start = (is_new || cannot_release) && !receives;
         let client_id = record.remote_client_id(bridge, self.direction);
         let mut connect = remote::connect_packet(bridge, &client_id, clean_start)?;
         connect.receive_maximum = client::remote_window(&self.broker.config);
@@ -279,11 +288,11 @@ impl BridgeTask {
             .topics_going(Direction::Out)
             .any(|it| it.qos == Qos::ExactlyOnce)
             && remote.limits(bridge).max_qos == Qos::ExactlyOnce;
-        // A restore or a recovery has forgotten the handshakes that were open.
-        let has_unknown_ids = (is_new && !clean_start) || self.has_restored_queue();
+        let has_unknown_ids = (is_new || is_restored) && !clean_start;
         if has_unknown_ids && has_qos_2 && remote.link.connack.session_present {
             let released = remote.link.release_all().await;
             if released.is_err() {
+                attempts.failed_releases = attempts.failed_releases.saturating_add(1);
                 tracing::warn!(
                     bridge = %bridge.name,
                     "failed to release the packet IDs of the remote session; if this keeps failing, \

@@ -20,6 +20,7 @@ struct Remote {
     stream: TcpStream,
     input: BytesMut,
     decoder: Decoder,
+    has_clean_start: bool,
 }
 
 impl Remote {
@@ -30,8 +31,10 @@ impl Remote {
             stream,
             input: BytesMut::new(),
             decoder,
+            has_clean_start: false,
         };
-        remote.wait_for(PacketType::Connect).await;
+        let connect = remote.wait_for(PacketType::Connect).await;
+        remote.has_clean_start = matches!(connect, Packet::Connect(it) if it.clean_start);
         let connack = Connack {
             session_present,
             ..Connack::default()
@@ -91,8 +94,8 @@ async fn a_new_message_under_an_unreleased_packet_id_is_no_duplicate() {
 }
 
 #[tokio::test]
-async fn a_restored_bridge_releases_its_packet_ids_until_that_succeeds() {
-    let name = "a_restored_bridge_releases_its_packet_ids_until_that_succeeds";
+async fn a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_packet_ids() {
+    let name = "a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_packet_ids";
     let (mut site, listener) = start(name, "t out 2").await;
     let _first = Remote::accept(&listener, false).await;
     wait_state(&site, "connected").await;
@@ -103,12 +106,16 @@ async fn a_restored_bridge_releases_its_packet_ids_until_that_succeeds() {
         &["backup", "create", backup.to_str().unwrap()],
     )
     .await;
+    // With another topic, the bridge opens its local session before the remote one.
+    site.reconfigure(1, |text| text.replace("t out 2", "t/# out 2"));
     site.restore(&backup).await;
-    for _ in 0..2 {
+    for _ in 0..3 {
         let mut remote = Remote::accept(&listener, true).await;
+        assert!(!remote.has_clean_start);
         let first = remote.wait_for(PacketType::Pubrel).await;
         assert_eq!(first, Packet::Pubrel(Ack::success(PacketId::MIN)));
     }
+    assert!(Remote::accept(&listener, false).await.has_clean_start);
 }
 
 #[tokio::test]

@@ -33,6 +33,9 @@ use crate::transport::{Origin, Transport};
 
 /// An outgoing session is subscribed to this filter until the remote broker has had a clean start.
 const NEW_SESSION_FILTER: &str = "$bridge/new";
+/// A restored outgoing session is reported as absent only once. If that happens before the remote
+/// broker is reached, the session is subscribed to this filter until then.
+const RESTORED_SESSION_FILTER: &str = "$bridge/restored";
 
 /// How often a leader checks for the sessions of removed bridges, and how many it reads.
 const REMOVED_INTERVAL: Duration = Duration::from_secs(1);
@@ -195,12 +198,23 @@ impl BridgeTask {
         is_new(&self.filters())
     }
 
-    /// Returns whether this is an outgoing session that has not been opened since a restore or a recovery.
+    /// Returns whether this is an outgoing session that has not reached the remote broker since a
+    /// restore or a recovery.
     pub(super) fn has_restored_queue(&self) -> bool {
+        if !self.has_queue() {
+            return false;
+        }
         let cluster = &self.broker.cluster;
         let shard = cluster.shards.shard(cluster.shard_of(&self.client_id));
-        self.has_queue()
-            && shard.is_some_and(|shard| shard.with_machine(|it| it.is_restored(&self.client_id)))
+        shard.is_some_and(|shard| shard.with_machine(|it| it.is_restored(&self.client_id)))
+            || self.has_restored_mark()
+    }
+
+    fn has_restored_mark(&self) -> bool {
+        let filters = self.filters();
+        filters
+            .iter()
+            .any(|it| it.as_str() == RESTORED_SESSION_FILTER)
     }
 
     /// Returns whether the session has accepted QoS 2 messages whose PUBREL has not arrived.
@@ -233,7 +247,7 @@ impl BridgeTask {
     pub(super) async fn prepare_session(&self) -> Result<(), BridgeError> {
         self.reclaim_session().await;
         let (wanted, current) = (
-            self.offline_subscriptions(self.has_new_session())?,
+            self.offline_subscriptions(self.has_restored_mark())?,
             self.filters(),
         );
         let is_outdated = self.has_queue()
@@ -254,11 +268,10 @@ impl BridgeTask {
             NEVER_EXPIRES,
         )
         .await?;
-        // Only now is this node's replica of the session known to be current. A restored session
-        // is reported as absent only once, so it counts as new from here on.
-        let is_new = self.has_new_session() || !link.connack.session_present;
+        // Only now is this node's replica of the session known to be current.
+        let is_restored = self.has_restored_mark() || !link.connack.session_present;
         if self.has_queue() {
-            self.replace_subscriptions(&mut link, self.offline_subscriptions(is_new)?)
+            self.replace_subscriptions(&mut link, self.offline_subscriptions(is_restored)?)
                 .await?;
         }
         Ok(())
@@ -312,16 +325,20 @@ impl BridgeTask {
     }
 
     /// Returns the subscriptions of the outgoing session while the bridge is not connected.
-    fn offline_subscriptions(&self, is_new: bool) -> Result<Vec<Subscription>, BridgeError> {
-        if !is_new {
+    fn offline_subscriptions(&self, is_restored: bool) -> Result<Vec<Subscription>, BridgeError> {
+        let (mark, retain_handling) = if self.has_new_session() {
+            // Retained messages are requested once they can be forwarded.
+            (NEW_SESSION_FILTER, RetainHandling::DoNotSend)
+        } else if is_restored {
+            (RESTORED_SESSION_FILTER, RetainHandling::SendIfNew)
+        } else {
             return self.subscriptions(|_| RetainHandling::SendIfNew);
-        }
-        let mark = TopicFilter::try_from(NEW_SESSION_FILTER).map(|filter| Subscription {
+        };
+        let mark = TopicFilter::try_from(mark).map(|filter| Subscription {
             filter,
             options: SubscriptionOptions::default(),
         });
-        // Retained messages are requested once they can be forwarded.
-        let topics = self.subscriptions(|_| RetainHandling::DoNotSend)?;
+        let topics = self.subscriptions(|_| retain_handling)?;
         Ok(mark.into_iter().chain(topics).collect())
     }
 
