@@ -385,3 +385,29 @@ async fn a_client_that_fails_to_authenticate_again_is_closed() {
     let closed = witness.recv_within(Duration::ZERO).await;
     assert_eq!(closed.unwrap_err(), RecvError::Silent);
 }
+
+#[tokio::test]
+async fn overlapping_exchanges_share_the_limit_on_failed_logins() {
+    let cluster = cluster("overlapping_exchanges_share_the_limit_on_failed_logins", 1).await;
+    let mut guesses = Vec::new();
+    for number in 0..30 {
+        let client_id = format!("guess-{number}");
+        let mut scram = Scram::new("alice", &client_id);
+        let mut client = open(&cluster, 1, &client_id).await;
+        let first = connect(&client_id, Some(scram.step(None)));
+        client.send(&Packet::Connect(Box::new(first))).await;
+        let proof = scram.step(Some(&expect_challenge(&mut client).await));
+        guesses.push((client, proof));
+    }
+    let mut codes = Vec::new();
+    for (mut client, proof) in guesses {
+        client
+            .send(&auth(ReasonCode::ContinueAuthentication, proof))
+            .await;
+        codes.push(expect_connack(&mut client).await.reason_code);
+    }
+    assert!(
+        codes.contains(&ReasonCode::ConnectionRateExceeded),
+        "{codes:?}"
+    );
+}

@@ -2,7 +2,7 @@
 //! rejected.
 
 use codec::ReasonCode;
-use testkit::certificates::Authority;
+use testkit::certificates::{Authority, Subject};
 use testkit::connect::ConnectError;
 use testkit::ports::Port;
 use testkit::{Client, Cluster};
@@ -163,4 +163,28 @@ async fn the_header_comes_before_tls() {
     client.introduce(&options).await.unwrap();
     assert!(connect(&files.authority, b"").await.is_err());
     expect_rejected(&cluster, "mqtts", "proxy_protocol", 1).await;
+}
+
+#[tokio::test]
+async fn a_client_does_not_get_the_identity_of_a_proxy_that_encrypts_again() {
+    let name = "a_client_does_not_get_the_identity_of_a_proxy_that_encrypts_again";
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
+    let lines = files.mutual("required", "cert_cn") + "proxy_protocol = \"v1v2\"\n";
+    let cluster = node_with(name, listener("mqtts", &port, &lines), "anonymous = false").await;
+    let proxy = files.authority.issue(&Subject::new("proxy"));
+    let connector = tls::connector(&files.authority, Some(proxy), &tls::BOTH);
+    let connect = async |fields: &[u8]| {
+        let mut stream = tcp(port.address()).await;
+        let header = version_2(0x21, [192, 0, 2, 7], fields);
+        stream.write_all(&header).await.unwrap();
+        let stream = tls::encrypt(&connector, stream, "localhost").await.unwrap();
+        let options = transient("proxied");
+        let named = ("proxied", options.version);
+        let client = Client::over(stream, port.address(), named, cluster.history());
+        client.introduce(&options).await
+    };
+    connect(&certificate("alice")).await.unwrap();
+    let tls_without_certificate = field(0x20, &[0x01, 0, 0, 0, 0]);
+    assert!(is_refused(connect(&tls_without_certificate).await));
 }
