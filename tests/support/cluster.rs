@@ -682,6 +682,17 @@ impl Cluster {
         tail(&self.node(id).options.log, LOG_LINES_MAX)
     }
 
+    /// Waits until a node has logged `text`. A line can be written after the response that it explains.
+    ///
+    /// # Panics
+    /// When the text does not appear.
+    pub async fn wait_logged(&self, id: NodeId, text: &str) {
+        wait_until(text, READY_WITHIN, async || {
+            std::fs::read_to_string(self.log_file(id)).is_ok_and(|log| log.contains(text))
+        })
+        .await;
+    }
+
     /// The path of a node's log, which covers all its starts.
     #[must_use]
     pub fn log_file(&self, id: NodeId) -> &Path {

@@ -19,8 +19,14 @@ async fn json(cluster: &Cluster, node: NodeId, path: &str) -> Value {
     serde_json::from_str(&body).expect("JSON")
 }
 
-/// The log of all nodes: one line per client, whichever node writes it.
-fn lines(cluster: &Cluster, texts: &[&str]) -> usize {
+/// Waits until a node has logged a line with all `texts`, and counts such lines on all nodes.
+async fn lines(cluster: &Cluster, texts: &[&str]) -> usize {
+    let is_logged = async || lines_so_far(cluster, texts) > 0;
+    wait_until("the line is logged", IN_TIME, is_logged).await;
+    lines_so_far(cluster, texts)
+}
+
+fn lines_so_far(cluster: &Cluster, texts: &[&str]) -> usize {
     let logs = cluster
         .ids()
         .into_iter()
@@ -95,7 +101,7 @@ async fn a_forgotten_session_fails_nobody_and_is_named() {
         let once_per_leader = 1..=cluster.ids().len();
         assert!(once_per_leader.contains(&named.count()), "{alerts:?}");
         let words = ["dropped", &forgotten, "\"news\"", "queue_full"];
-        assert!(once_per_leader.contains(&lines(&cluster, &words)));
+        assert!(once_per_leader.contains(&lines(&cluster, &words).await));
     }
 }
 
@@ -131,7 +137,7 @@ async fn who_may_not_publish_and_who_fails_to_log_in_is_named() {
         let mut client = connected(&cluster, 1, &transient(&client_id, version, ALICE)).await;
         publish(&mut client, 20).await;
         let words = ["refused", &client_id, "\"alice\"", "\"news\"", "\"acl\""];
-        assert_eq!(lines(&cluster, &words), 1);
+        assert_eq!(lines(&cluster, &words).await, 1);
         let path = format!("/api/v1/clients/{client_id}");
         let losses = json(&cluster, 1, &path).await["losses"].clone();
         assert_eq!(
@@ -145,6 +151,6 @@ async fn who_may_not_publish_and_who_fails_to_log_in_is_named() {
         );
         refused(&cluster, 1, &guess).await.expect("a CONNACK");
         let words = ["CONNECT rejected", &guess.client_id, "\"alice\""];
-        assert_eq!(lines(&cluster, &words), 1);
+        assert_eq!(lines(&cluster, &words).await, 1);
     }
 }

@@ -311,7 +311,7 @@ async fn rejected_spans_are_counted_and_not_retried() {
     wait_for_total(&cluster, EXPORTED, 1).await;
     assert_eq!(collector.requests().len(), 4);
     assert!(cluster.metric(1, DROPPED, ("reason", "rejected")).await >= 3.0);
-    assert!(cluster.node_log(1).contains("span too old"));
+    cluster.wait_logged(1, "span too old").await;
 }
 
 #[tokio::test]

@@ -155,8 +155,6 @@ async fn a_bridge_disconnects_from_a_remote_broker_that_sends_more_than_it_can_h
         }
     }
     Remote::accept(&listener, true).await;
-    assert!(
-        site.node_log(1)
-            .contains("more messages than this node can hold")
-    );
+    site.wait_logged(1, "more messages than this node can hold")
+        .await;
 }

@@ -367,6 +367,7 @@ async fn each_violation_is_logged_once_and_counted() {
         let expected = (version == V5).then_some(ReasonCode::MalformedPacket);
         assert_eq!(code(told.as_ref()), expected);
         let id = format!("breaks-{}", tag(version));
+        cluster.wait_logged(1, &id).await;
         assert_eq!(lines(&cluster, [&id, "MQTT-3.3.1-4"]), 1);
         assert_eq!(lines(&cluster, [&id, "127.0.0.1:"]), 1);
         // Before CONNACK: something else comes first [MQTT-3.1.0-1].
@@ -374,8 +375,10 @@ async fn each_violation_is_logged_once_and_counted() {
         let mut early = opened.unwrap();
         early.send(&Packet::Pingreq).await;
         assert!(early.expect_closed(IN_TIME).await.is_empty());
-        let early = lines(&cluster, ["before CONNACK", "MQTT-3.1.0-1"]);
-        assert_eq!(early, usize::from(round));
+        let early = || lines(&cluster, ["before CONNACK", "MQTT-3.1.0-1"]);
+        let is_logged = async || early() >= usize::from(round);
+        wait_until("the violation is logged", IN_TIME, is_logged).await;
+        assert_eq!(early(), usize::from(round));
         for reason in ["malformed_packet", "protocol_error"] {
             let counted = counted(&cluster, "protocol_violations", reason).await;
             assert!(

@@ -350,11 +350,9 @@ async fn rows_that_the_database_has_lost_are_reported_once() {
     cluster.restart_all().await;
     wait_for_alert(&cluster, "positions 36 to 40").await;
     assert_eq!(wait_until_written(&cluster).await["dropped"], 5);
-    assert!(
-        cluster
-            .node_log(1)
-            .contains("checkpoint of a sink has gone back")
-    );
+    cluster
+        .wait_logged(1, "checkpoint of a sink has gone back")
+        .await;
     cluster.kill(1);
     cluster.restart_all().await;
     assert_eq!(wait_until_written(&cluster).await["dropped"], 0);

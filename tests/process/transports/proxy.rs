@@ -96,8 +96,8 @@ async fn the_announced_address_is_the_clients() {
     ] {
         assert!(is_refused(connect(&cluster, &port, &elsewhere).await));
     }
-    assert!(cluster.node_log(1).contains("192.0.2.7:12345"));
-    assert!(cluster.node_log(1).contains("[2001:db8::7]:12345"));
+    cluster.wait_logged(1, "192.0.2.7:12345").await;
+    cluster.wait_logged(1, "[2001:db8::7]:12345").await;
 }
 
 #[tokio::test]

@@ -244,9 +244,8 @@ async fn the_subprotocol_is_mqtt() {
         expect_rejected(&cluster, "ws", "websocket", times).await;
     }
     // The log says what was asked for.
-    let log = cluster.node_log(1);
     for told in ["missing subprotocol: expected mqtt", "chat", "/chat"] {
-        assert!(log.contains(told), "{told}: {log}");
+        cluster.wait_logged(1, told).await;
     }
 }
 
