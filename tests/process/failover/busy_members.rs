@@ -58,13 +58,15 @@ async fn members_keep_their_backlogs(mut cluster: Cluster, qos: Qos, is_graceful
     }
     let_pass(BEHIND_AFTER).await;
     let mut done = Vec::new();
-    wait_until("every job is done", IN_TIME, async || {
-        for worker in &mut workers {
-            work(worker, &mut done).await;
-        }
-        BTreeSet::from_iter(&done).len() as u64 == JOBS
-    })
-    .await;
+    for count in 1..=JOBS {
+        wait_until("another job is done", IN_TIME, async || {
+            for worker in &mut workers {
+                work(worker, &mut done).await;
+            }
+            BTreeSet::from_iter(&done).len() as u64 >= count
+        })
+        .await;
+    }
     assert_eq!(done.len() as u64, JOBS);
 }
 

@@ -66,7 +66,10 @@ async fn a_live_message_is_resent_before_the_stored_copies_that_it_had_followed(
     let session = ConnectOptions::persistent("hub", V5).receive_maximum(10);
     let mut hub = subscriber(&cluster, 1, &session, Qos::AtLeastOnce).await;
     source.publish_qos1(1, "t/live", "live").await;
-    take(&mut hub, 29).await;
+    // The last two messages stay unacknowledged.
+    for _ in 0..29 {
+        hub.take_message().await;
+    }
     let mut orders = Vec::new();
     for _ in 0..2 {
         orders.push([

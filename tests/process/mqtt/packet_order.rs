@@ -236,7 +236,8 @@ async fn a_late_live_copy_neither_repeats_a_retained_value_nor_revives_a_cleared
                 .packet(0, false),
         )
         .await;
-    neighbor.expect_publish().await;
+    // The client subscribes once its node has seen the value cleared.
+    while !neighbor.expect_publish().await.payload.is_empty() {}
     client.subscribe("t/#", Qos::ExactlyOnce).await;
     cluster.heal();
     source
