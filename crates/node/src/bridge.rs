@@ -250,6 +250,11 @@ impl BridgeTask {
         tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");
         let Err(error) = relay.run().await;
         if let Some(inbound) = relay.inbound {
+            // A backlog that exceeds the memory arrives over several connections.
+            if matches!(error, BridgeError::TooManyWaiting) && inbound.leg.forwarder.advanced() > 0
+            {
+                attempts.backoff = Backoff::default();
+            }
             attempts.incoming = inbound.leg.progress;
         }
         if let Some(Outbound { leg, resend, .. }) = relay.outbound {

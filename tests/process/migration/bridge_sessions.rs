@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use codec::{Ack, Connack, Decoder, Limits, Packet, PacketId, PacketType, ProtocolVersion, Qos};
-use testkit::{Cluster, ClusterOptions, wire};
+use testkit::{Cluster, ClusterOptions, wait_until, wire};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -145,16 +145,21 @@ async fn a_bridge_disconnects_from_a_remote_broker_that_sends_more_than_it_can_h
         ..single()
     };
     let site = Cluster::start(name, options).await;
-    let mut remote = Remote::accept(&listener, false).await;
     // Without a PUBREL, the window of the cluster stays full.
     let message = Sent::new("t", "x".repeat(50_000), Qos::ExactlyOnce);
-    for id in 1..=2_000 {
-        let packet = wire::encode(&message.packet(id, false), V5);
-        if remote.stream.write_all(&packet).await.is_err() {
-            break;
+    for _ in 0..2 {
+        let mut remote = Remote::accept(&listener, false).await;
+        for id in 1..=3_000 {
+            let packet = wire::encode(&message.packet(id, false), V5);
+            if remote.stream.write_all(&packet).await.is_err() {
+                break;
+            }
         }
     }
-    Remote::accept(&listener, true).await;
-    site.wait_logged(1, "more messages than this node can hold")
-        .await;
+    // Each connection has forwarded messages, so the delay before the next one does not grow.
+    let is_prompt = |line: &&str| line.contains("this node can hold") && line.contains("500ms");
+    wait_until("both disconnections are logged", IN_TIME, async || {
+        site.node_log(1).lines().filter(is_prompt).count() == 2
+    })
+    .await;
 }
