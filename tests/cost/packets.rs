@@ -194,7 +194,8 @@ pub(crate) fn messages(workload: &Workload) -> impl Iterator<Item = Bytes> {
         } else {
             TopicForm::DefineAlias(alias)
         };
-        publish(&message, number, form)
+        // Retained messages may still be in flight, with the lower packet IDs.
+        publish(&message, workload.size(D::RetainedTopics) + number, form)
     })
 }
 
