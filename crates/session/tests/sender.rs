@@ -375,7 +375,10 @@ fn a_read_does_not_stall_before_its_barrier() {
     assert_eq!(tested.live("t", Some(4), Qos::AtMostOnce), "");
     assert_eq!(settle_a_minute_later(&mut tested), "");
     let newest = vec![5];
-    assert_eq!(tested.apply(Input::ReadStarted { read: 1, newest }), "repeat 1");
+    assert_eq!(
+        tested.apply(Input::ReadStarted { read: 1, newest }),
+        "repeat 1"
+    );
     assert_eq!(tested.live("t", Some(4), Qos::AtMostOnce), "Superseded");
     assert_eq!(tested.live("t", Some(6), Qos::AtMostOnce), "");
     assert_eq!(settle_a_minute_later(&mut tested), "repeat 1");
