@@ -59,6 +59,18 @@ impl Scene {
         Client::connect_any(&[self.cluster.mqtt(1)], &options, self.cluster.history()).await
     }
 
+    /// Waits until everything that node 1 has sent directly has reached the subscribers.
+    async fn flush(&self) {
+        let options = ConnectOptions::transient("last", ProtocolVersion::V5);
+        self.connect(options)
+            .await
+            .publish_qos2(1, "order", "last/0")
+            .await;
+        for subscriber in &self.subscribers {
+            subscriber.wait_for("last/0", IN_TIME).await;
+        }
+    }
+
     async fn assert_order(&self) {
         let mut reordered = Vec::new();
         for subscriber in &self.subscribers {
@@ -120,5 +132,13 @@ async fn a_persistent_session_does_not_overtake_the_transient_one_before_it() {
         new.publish_qos2(1, "order", &format!("{id}/1")).await;
     };
     join_all(scene.publishers.iter().map(change)).await;
+    scene.flush().await;
+    let transient = scene.subscribers.pop().unwrap();
     scene.assert_order().await;
+    for (_, id) in &scene.publishers {
+        transient.wait_for(&format!("{id}/1"), IN_TIME).await;
+        // The first message was never acknowledged, and node 3 drops it if the takeover's fence arrives first.
+        let sequence = transient.sequence(id);
+        assert!(sequence == [0, 1] || sequence == [1], "{id}: {sequence:?}");
+    }
 }
