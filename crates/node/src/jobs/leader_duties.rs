@@ -47,9 +47,7 @@ pub(crate) async fn run(jobs: Arc<Jobs>) {
                 copy_declarations(&jobs.cluster, shard).await;
                 expire_sessions(&jobs.cluster, shard).await;
                 log_time(&jobs.cluster, shard).await;
-                log_strategies(&jobs.cluster, shard).await;
-                log_layout(&jobs.cluster, shard).await;
-                log_queue_limits(&jobs, shard).await;
+                log_configuration(&jobs, shard).await;
             }
         }
     }
@@ -100,6 +98,13 @@ async fn log_time(cluster: &Cluster, shard: ShardId) {
     }
 }
 
+/// Writes the parts of the leader's configuration on which all replicas must agree, where the log has others.
+pub(super) async fn log_configuration(jobs: &Jobs, shard: ShardId) {
+    log_strategies(&jobs.cluster, shard).await;
+    log_layout(&jobs.cluster, shard).await;
+    log_queue_limits(jobs, shard).await;
+}
+
 /// Writes the leader's `mqtt.shared_strategy` to the shard's log. Replicas use the logged value,
 /// because they must pick the same member of a shared subscription regardless of their own
 /// configuration.
@@ -109,7 +114,7 @@ async fn log_strategies(cluster: &Cluster, shard: ShardId) {
     };
     let wanted = &cluster.config.mqtt.shared_strategies;
     let change = replica.with_machine(|machine| machine.change_strategies(wanted));
-    if let Some(change) = change.filter(|_| cluster.serving().is_some())
+    if let Some(change) = change.filter(|_| cluster.leased().is_some())
         && propose_as_leader(cluster, shard, &[change]).await.first() == Some(&Response::Done)
     {
         tracing::info!(%shard, strategy = %wanted, "shared subscription strategy changed");

@@ -18,7 +18,7 @@ use crate::base::ticks;
 use crate::cluster::proposal::{propose, propose_as_leader};
 use crate::cluster::{Cluster, migration};
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::jobs::{Jobs, session_purge};
+use crate::jobs::{Jobs, leader_duties, session_purge};
 use crate::membership::upgrade;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -73,6 +73,8 @@ pub(crate) async fn run(jobs: Arc<Jobs>) {
 /// Starts lending. Only cluster version 9 lets a group keep the capacity that its members had, so shard 0
 /// first rises to that version if a group needs the capacity.
 async fn start_shard(jobs: &Jobs, shard: &Shard) {
+    // Clients wait for the start, so even the first message of a new cluster is subject to the configuration.
+    leader_duties::log_configuration(jobs, shard.id()).await;
     let mut commands = Vec::new();
     if shard.id() == ShardId::ZERO
         && !shard.with_machine(|it| it.has(Feature::KeptRoom))
