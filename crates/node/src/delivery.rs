@@ -9,7 +9,6 @@ pub(crate) mod connection_status;
 pub(crate) mod delayed_acks;
 pub(crate) mod fan_out;
 pub(crate) mod former_wills;
-pub(crate) mod held_counts;
 pub(crate) mod incarnation;
 pub(crate) mod mail;
 pub(crate) mod mailbox;

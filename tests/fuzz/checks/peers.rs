@@ -113,6 +113,7 @@ fn live(bytes: Bytes) {
             }
         }
         Some(ItemKind::Fence(fence)) => drop(ClientId::new(&fence.client_id)),
+        Some(ItemKind::ReceiptRequest(request)) => drop(ClientId::new(&request.client_id)),
         Some(ItemKind::Shared(shared)) => {
             drop(ClientId::new(&shared.client_id));
             drop(TopicFilter::try_from(shared.filter.as_str()));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
+use futures::future::join_all;
 use testkit::cluster::READY_WITHIN;
 use testkit::shards::client_id_in_shard;
 use testkit::states::States;
@@ -143,8 +144,10 @@ async fn a_change_of_qos_loses_and_repeats_nothing() {
 }
 
 /// Returns a subscriber whose node has stopped applying entries, and two publishers on the other follower.
-async fn behind_the_log(name: &'static str) -> (Cluster, [Client; 3]) {
-    let environment = &[("HOLDFAST_TEST_THRESHOLDS", "ahead_of_log_bytes=20000")];
+async fn behind_the_log(
+    name: &'static str,
+    environment: &'static [(&str, &str)],
+) -> (Cluster, [Client; 3]) {
     let mut cluster = Cluster::start(
         name,
         ClusterOptions {
@@ -177,9 +180,11 @@ async fn behind_the_log(name: &'static str) -> (Cluster, [Client; 3]) {
 
 #[tokio::test]
 async fn a_plain_message_waits_for_a_lagging_replica_and_delays_no_other_client() {
-    let (mut cluster, [mut hub, mut source, mut other]) =
-        behind_the_log("a_plain_message_waits_for_a_lagging_replica_and_delays_no_other_client")
-            .await;
+    let (mut cluster, [mut hub, mut source, mut other]) = behind_the_log(
+        "a_plain_message_waits_for_a_lagging_replica_and_delays_no_other_client",
+        &[],
+    )
+    .await;
     source.publish_qos1(1, "t/x", "live").await;
     let_pass(Duration::from_millis(1_500)).await;
     other.publish_qos1(1, "t/x", "other").await;
@@ -190,8 +195,12 @@ async fn a_plain_message_waits_for_a_lagging_replica_and_delays_no_other_client(
 
 #[tokio::test]
 async fn a_subscriber_is_closed_once_too_many_messages_wait_for_its_replica() {
-    let (mut cluster, [mut hub, mut source, _]) =
-        behind_the_log("a_subscriber_is_closed_once_too_many_messages_wait_for_its_replica").await;
+    let environment = &[("HOLDFAST_TEST_THRESHOLDS", "ahead_of_log_bytes=20000")];
+    let (mut cluster, [mut hub, mut source, _]) = behind_the_log(
+        "a_subscriber_is_closed_once_too_many_messages_wait_for_its_replica",
+        environment,
+    )
+    .await;
     publish_all(&mut source, Qos::AtLeastOnce, "t/x", &payloads("n", 0..100)).await;
     let last = hub.expect_closed(READY_WITHIN).await;
     assert!(
@@ -358,4 +367,66 @@ async fn a_publisher_that_waits_for_a_slow_subscriber_still_gets_its_pings() {
         () = publish => {}
         () = read_slowly => panic!("the pings wait for the subscriber"),
     }
+}
+
+#[tokio::test]
+async fn a_slow_subscriber_slows_scripts_that_use_a_new_client_id_for_each_message() {
+    let name = "a_slow_subscriber_slows_scripts_that_use_a_new_client_id_for_each_message";
+    let options = ClusterOptions {
+        limits: "queue_max_messages = 60",
+        environment: &[("HOLDFAST_TEST_THRESHOLDS", "receipt_window_bytes=20000")],
+        ..sharded()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let hub = ConnectOptions::transient("hub", V5).receive_maximum(1);
+    let mut hub = subscriber(&cluster, 2, &hub, Qos::AtLeastOnce).await;
+    let values = [
+        Sent::new("t/a", "logged", Qos::AtLeastOnce).retained(),
+        Sent::new("t/b", "relayed", Qos::ExactlyOnce).retained(),
+        Sent::new("t/c", "in-outbox", Qos::ExactlyOnce),
+    ];
+    let mut scripts = Vec::new();
+    for node in [1, 2] {
+        for (kind, value) in values.iter().enumerate() {
+            let cluster = &cluster;
+            scripts.push(async move {
+                for id in payloads(&format!("script-{node}-{kind}"), 0..50) {
+                    let options = ConnectOptions::persistent(id, V5);
+                    let mut script =
+                        Client::connect_any(&[cluster.mqtt(node)], &options, cluster.history())
+                            .await;
+                    value.publish(&mut script, 1).await;
+                    script.disconnect().await;
+                }
+            });
+        }
+    }
+    let read_slowly = async {
+        for _ in 0..300 {
+            hub.take_message().await;
+            let_pass(Duration::from_millis(40)).await;
+        }
+    };
+    tokio::join!(join_all(scripts), read_slowly);
+}
+
+#[tokio::test]
+async fn a_lagging_replica_delays_acknowledgements_beyond_its_receipt_window() {
+    let name = "a_lagging_replica_delays_acknowledgements_beyond_its_receipt_window";
+    let (mut cluster, [mut hub, mut source, mut other]) = behind_the_log(name, &[]).await;
+    let payload = "x".repeat(300_000);
+    let plain = Sent::new("t/plain", &payload, Qos::AtLeastOnce);
+    let retained = Sent::new("t/retained", &payload, Qos::AtLeastOnce).retained();
+    retained.publish(&mut other, 1).await;
+    other.send(&retained.packet(2, false)).await;
+    plain.publish(&mut source, 1).await;
+    plain.publish(&mut source, 2).await;
+    source.send(&plain.packet(3, false)).await;
+    let_pass(Duration::from_secs(1)).await;
+    assert_eq!(other.ping_barrier().await, []);
+    assert_eq!(source.ping_barrier().await, []);
+    cluster.heal();
+    assert_eq!(take(&mut hub, 6).await.len(), 6);
+    assert_eq!(other.expect_puback(2).await, ReasonCode::Success);
+    assert_eq!(source.expect_puback(3).await, ReasonCode::Success);
 }

@@ -12,11 +12,12 @@ use crate::scale::Random;
 use crate::wait::let_pass;
 
 /// The values that each threshold is drawn from.
-const CHOICES: [(&str, &[u64]); 8] = [
+const CHOICES: [(&str, &[u64]); 9] = [
     ("broadcast_recipients", &[1, 2, 3]),
     ("turn_recipients", &[1, 2, 64]),
     ("pass_messages", &[1, 2, 32]),
     ("publisher_work", &[1, 200, 600]),
+    ("receipt_window_bytes", &[1, 10_000]),
     // Without a tiny value, so that messages stay in the queue. Node 1 has one.
     ("fan_out_bytes", &[2_000, 10_000, 32 << 20]),
     ("replay_page_messages", &[1, 2, 64]),

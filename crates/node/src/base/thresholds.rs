@@ -50,12 +50,14 @@ pub(crate) enum Threshold {
     PeerQueueBytes,
     /// Memory of the live messages that wait for this node's replicas, at which further ones are dropped.
     AheadOfLogBytes,
+    /// Size of the messages that may be acknowledged before a peer has delivered them from a log, or behind one.
+    ReceiptWindowBytes,
     /// The largest disk share that the node reports, regardless of its disk.
     DiskShareBytes,
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 19] = [
+const TABLE: [(Threshold, &str, usize); 20] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 12),
     (Threshold::PassMessages, "pass_messages", 16),
@@ -74,6 +76,11 @@ const TABLE: [(Threshold, &str, usize); 19] = [
     (Threshold::OutboxBytes, "outbox_bytes", 64 << 20),
     (Threshold::PeerQueueBytes, "peer_queue_bytes", 16 << 20),
     (Threshold::AheadOfLogBytes, "ahead_of_log_bytes", 32 << 20),
+    (
+        Threshold::ReceiptWindowBytes,
+        "receipt_window_bytes",
+        512 << 10,
+    ),
     (Threshold::DiskShareBytes, "disk_share_bytes", usize::MAX),
 ];
 

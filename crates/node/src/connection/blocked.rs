@@ -321,7 +321,7 @@ impl Connection {
         let (local, gate) = (&self.local, &mut self.gate);
         gate.waits_for
             .take_if(|destination| !local.is_full(*destination, &self.client.client_id));
-        // Such a message reaches other nodes through a log, so no receipt can delay its acknowledgement.
+        // Such a message reaches other nodes through a log, so sending it does not show which of them pause the client.
         let next = self.wire.peek();
         let may_use_log =
             next.is_retained_publish() || next.publish_qos() == Some(Qos::ExactlyOnce);

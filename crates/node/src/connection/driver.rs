@@ -104,7 +104,6 @@ impl Connection {
         // A lease that expired and was renewed immediately is not announced.
         let polls = !held
             || reading.polls
-            || self.publishes.has_completed()
             || matches!(self.retained.wait(), ReadWait::FanOut | ReadWait::Disk);
         let unblocked = match reading.blocked {
             Some(Blocked::Rate(until)) => Some(until),

@@ -237,7 +237,7 @@ impl Connection {
                 Ok(())
             }
             Mail::Held { tag } => {
-                // No peer holds a logged message, so its shard has left it to steps.
+                // No peer holds a logged message that is uncommitted, so its shard has left it to steps.
                 if self.routing.choice.logged_topic(tag).is_some() {
                     self.routing.choice.committed(tag);
                 }

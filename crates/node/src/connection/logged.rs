@@ -53,9 +53,9 @@ impl Connection {
             self.command(shard, tag, &command);
         }
         if let Some(packet_id) = packet_id {
+            self.expect_receipts(tag, route, shard, routes.nodes);
             self.publishes.begin(PendingPublish {
                 groups_tag,
-                uses_log: true,
                 bytes,
                 awaited,
                 matched,

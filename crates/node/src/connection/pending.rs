@@ -13,6 +13,7 @@ use crate::base::clock;
 use crate::config::Config;
 use crate::connection::Connection;
 use crate::connection::end::End;
+use crate::connection::log_receipts::LogReceipts;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared::ShareResult;
@@ -43,6 +44,8 @@ pub(super) struct PendingPublishes {
     publishes: VecDeque<PendingPublish>,
     /// Total size of their messages.
     bytes: usize,
+    /// Those whose receipts have yet to be requested, in the same order.
+    pub(super) unrequested: VecDeque<LogReceipts>,
     /// PUBRELs in flight to the shard, by tag.
     pub(super) releases: BTreeMap<u64, PacketId>,
     /// When the last PUBLISH was acknowledged, or the connection was opened.
@@ -67,8 +70,8 @@ pub(super) struct PendingPublish {
     pub(super) awaited: u32,
     /// Whether a slow subscriber or a broadcast has delayed the acknowledgement.
     pub(super) is_held: bool,
-    /// Whether nodes take the message from a log, and so send no receipt.
-    pub(super) uses_log: bool,
+    /// The entry of the newest response from a shard.
+    pub(super) index: Option<u64>,
     /// Whether at least one subscriber receives the message.
     pub(super) matched: bool,
     /// The reason to report to the publisher if the message was rejected, such as a full queue (if
@@ -182,7 +185,7 @@ impl PendingPublish {
             bytes: 0,
             awaited: 0,
             is_held: false,
-            uses_log: false,
+            index: None,
             matched: false,
             refused: None,
             since: Instant::now(),
@@ -215,6 +218,7 @@ impl PendingPublishes {
         Self {
             publishes: VecDeque::new(),
             bytes: 0,
+            unrequested: VecDeque::new(),
             releases: BTreeMap::new(),
             last_acknowledged: Instant::now(),
         }
@@ -265,27 +269,9 @@ impl PendingPublishes {
         }
     }
 
-    /// Returns whether the oldest PUBLISH has all of its responses. After a pass, it then waits for a count
-    /// of held messages, whose changes cause no wakeup.
-    pub(super) fn has_completed(&self) -> bool {
-        self.publishes
-            .front()
-            .is_some_and(|oldest| oldest.awaited == 0)
-    }
-
-    /// Removes and returns the oldest PUBLISH if all of its responses have arrived. One that uses a log also
-    /// waits until more than `held_count` are in flight (`delivery/held_counts.rs`).
-    pub(super) fn pop_completed(
-        &mut self,
-        held_count: impl FnOnce() -> usize,
-    ) -> Option<PendingPublish> {
-        let in_flight = self.publishes.len();
-        let oldest = self.publishes.front_mut().filter(|it| it.awaited == 0)?;
-        if oldest.uses_log && in_flight <= held_count() {
-            oldest.is_held = true;
-            return None;
-        }
-        let completed = self.publishes.pop_front()?;
+    /// Removes and returns the oldest PUBLISH if all of its responses have arrived.
+    pub(super) fn pop_completed(&mut self) -> Option<PendingPublish> {
+        let completed = self.publishes.pop_front_if(|oldest| oldest.awaited == 0)?;
         self.bytes = self.bytes.saturating_sub(completed.bytes);
         sums::publishes_finished(1);
         count::acknowledged(completed.qos, completed.since.elapsed());
@@ -419,8 +405,8 @@ impl Connection {
 
     /// Sends the PUBACKs and PUBRECs that are due, in the order of the PUBLISHes.
     pub(super) fn acknowledge_publishes(&mut self) {
-        let held_count = || self.local.held_count(&self.client.client_id);
-        while let Some(publish) = self.publishes.pop_completed(held_count) {
+        self.request_receipts();
+        while let Some(publish) = self.publishes.pop_completed() {
             self.publishes.last_acknowledged = self.arrived;
             let reason_code = match (publish.refused, publish.matched) {
                 (Some(cause), _) => cause.row().reason_code,

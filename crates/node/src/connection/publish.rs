@@ -359,10 +359,10 @@ impl Connection {
             logging: None,
         });
         self.command(self.client.shard, tag, &command);
+        self.expect_receipts(tag, Route::Direct, self.client.shard, routes.nodes);
         self.publishes.begin(PendingPublish {
             bytes,
             awaited: 1,
-            uses_log: true,
             matched,
             ..PendingPublish::new(tag, packet_id, Qos::ExactlyOnce)
         });
@@ -420,6 +420,7 @@ impl Connection {
                     let stored = || format!("log entry {index}, matched sessions: {matched}");
                     trace::stored(client_id, publish.packet_id, stored);
                     publish.record_response();
+                    publish.index = Some(index);
                     publish.matched |= *matched > 0;
                     if *rejected {
                         publish.found_full_queue(report);
@@ -433,6 +434,7 @@ impl Connection {
                     let stored = || format!("log entry {index}, queued for forwarding");
                     trace::stored(client_id, publish.packet_id, stored);
                     publish.record_response();
+                    publish.index = Some(index);
                 }
                 Ok(())
             }

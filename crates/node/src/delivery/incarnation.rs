@@ -163,16 +163,6 @@ impl LocalIncarnation {
         }
     }
 
-    /// Returns the most messages of a publisher that one node has taken from a log, and holds for slow
-    /// subscribers.
-    pub(crate) fn held_count(&self, publisher: &ClientId) -> usize {
-        let mut most = self.registry.debts.held.of(publisher);
-        for link in self.links.all().values() {
-            most = most.max(link.held_counts.of(publisher));
-        }
-        usize::try_from(most).unwrap_or(usize::MAX)
-    }
-
     /// Returns a node whose subscribers have paused a publisher.
     pub(crate) fn pausing_node(&self, publisher: &ClientId) -> Option<NodeId> {
         if self.registry.debts.paused.contains(publisher) {

@@ -1,10 +1,11 @@
-//! Pushes back on publishers that have no acknowledgement to delay: those at QoS 0, and those whose
-//! messages come from a log or an outbox.
+//! Pushes back on publishers whose messages arrive without an acknowledgement to delay: those at QoS 0, and
+//! those from a log or an outbox.
 //!
 //! Each such message that waits on this node is a *debt* of its publisher. A publisher with too much
-//! debt is listed as paused, here and on every peer, and its connection then reads no PUBLISH.
+//! debt is listed as paused, here and on every peer, and its connection then reads no PUBLISH. At QoS 1 and 2,
+//! the publisher's node requests a receipt afterward, and each debt delays one such receipt.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use codec::ClientId;
@@ -12,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::base::thresholds::Threshold;
-use crate::delivery::held_counts::HeldCounts;
+use crate::delivery::delayed_acks::Hold;
 use crate::metrics::count;
 
 /// The work of a message beyond its deliveries, which limits a publisher to about 1,000 messages.
@@ -51,9 +52,17 @@ impl PausedPublishers {
 /// The debts of all publishers on this node. Has an entry only while a message waits.
 #[derive(Debug, Default)]
 pub(crate) struct Debts {
-    work: Mutex<HashMap<ClientId, usize>>,
+    accounts: Mutex<HashMap<ClientId, Account>>,
     pub(crate) paused: PausedPublishers,
-    pub(crate) held: HeldCounts,
+}
+
+/// The debts of one publisher.
+#[derive(Debug, Default)]
+struct Account {
+    messages: usize,
+    work: usize,
+    /// The delayed receipts, oldest first. There is at most one for each message.
+    receipts: VecDeque<Hold>,
 }
 
 /// The debt for one message, which is settled on drop.
@@ -62,8 +71,6 @@ pub(crate) struct Debt {
     debts: Arc<Debts>,
     publisher: ClientId,
     work: usize,
-    /// Whether the message is in [`Debts::held`].
-    is_held: bool,
 }
 
 impl Debts {
@@ -78,47 +85,70 @@ impl Debts {
             .saturating_mul((bytes / WRITTEN_BYTES_PER_WORK).saturating_add(1))
             .saturating_add(bytes / STORED_BYTES_PER_WORK)
             .saturating_add(MESSAGE_WORK);
-        let mut all = self.work.lock();
-        let total = all.entry(publisher.clone()).or_default();
-        *total = total.saturating_add(work);
+        let mut accounts = self.accounts.lock();
+        let account = accounts.entry(publisher.clone()).or_default();
+        account.messages += 1;
+        account.work = account.work.saturating_add(work);
         let pause = |paused: &mut BTreeSet<ClientId>| paused.insert(publisher.clone());
-        if *total >= Threshold::PublisherWork.get() && self.paused.0.send_if_modified(pause) {
+        if account.work >= Threshold::PublisherWork.get() && self.paused.0.send_if_modified(pause) {
             count::reached(Threshold::PublisherWork);
         }
         Debt {
             debts: Arc::clone(self),
             publisher: publisher.clone(),
             work,
-            is_held: false,
+        }
+    }
+
+    /// Delays a receipt until one more of the publisher's debts is settled. Returns false, without calling
+    /// `hold`, if each debt already delays a receipt.
+    pub(super) fn delay_receipt(&self, publisher: &ClientId, hold: impl FnOnce() -> Hold) -> bool {
+        let mut accounts = self.accounts.lock();
+        let Some(account) = accounts.get_mut(publisher).filter(|it| it.has_room()) else {
+            return false;
+        };
+        account.receipts.push_back(hold());
+        true
+    }
+
+    /// Does the same for a receipt that is already delayed, or else releases that receipt.
+    pub(super) fn take_over(&self, publisher: &ClientId, hold: Hold) {
+        let mut accounts = self.accounts.lock();
+        if let Some(account) = accounts.get_mut(publisher).filter(|it| it.has_room()) {
+            account.receipts.push_back(hold);
+        } else {
+            drop(accounts);
+            hold.release();
         }
     }
 }
 
-impl Debt {
-    /// Delays an acknowledgement of the publisher until this debt is settled. Pausing comes too late for a
-    /// slow subscriber, whose queue a few publishers can fill before any of them has too much debt.
-    pub(super) fn delay_acknowledgement(&mut self) {
-        self.is_held = self.debts.held.add(&self.publisher);
+impl Account {
+    fn has_room(&self) -> bool {
+        self.receipts.len() < self.messages
     }
 }
 
 impl Drop for Debt {
     fn drop(&mut self) {
-        if self.is_held {
-            self.debts.held.remove(&self.publisher);
-        }
-        let mut all = self.debts.work.lock();
-        let Some(total) = all.get_mut(&self.publisher) else {
+        let mut accounts = self.debts.accounts.lock();
+        let Some(account) = accounts.get_mut(&self.publisher) else {
             return;
         };
-        *total = total.saturating_sub(self.work);
+        account.messages -= 1;
+        account.work = account.work.saturating_sub(self.work);
+        let receipt = account.receipts.pop_front();
         // Resuming at half keeps the queue busy while the next messages arrive.
-        if *total <= Threshold::PublisherWork.get() / 2 {
+        if account.work <= Threshold::PublisherWork.get() / 2 {
             let paused = &self.debts.paused.0;
             paused.send_if_modified(|paused| paused.remove(&self.publisher));
         }
-        if *total == 0 {
-            all.remove(&self.publisher);
+        if account.messages == 0 {
+            accounts.remove(&self.publisher);
+        }
+        drop(accounts);
+        if let Some(receipt) = receipt {
+            receipt.release();
         }
     }
 }
@@ -126,6 +156,7 @@ impl Drop for Debt {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::delivery::delayed_acks::Receipts;
 
     #[test]
     fn only_the_publisher_with_too_much_debt_is_paused_until_half_is_settled() {
@@ -142,6 +173,22 @@ mod tests {
         owed.truncate(2);
         assert!(!debts.paused.contains(&busy));
         drop((owed, small));
-        assert!(debts.work.lock().is_empty());
+        assert!(debts.accounts.lock().is_empty());
+    }
+
+    #[test]
+    fn each_debt_delays_one_receipt_of_its_publisher() {
+        let (debts, receipts) = (Arc::new(Debts::default()), Arc::new(Receipts::default()));
+        let [busy, quiet] = ["busy", "quiet"].map(|name| ClientId::new(name).unwrap());
+        let mut owed = vec![debts.charge(&busy, 1, 0), debts.charge(&busy, 1, 0)];
+        assert!(!debts.delay_receipt(&quiet, || receipts.hold(1)));
+        assert!(debts.delay_receipt(&busy, || receipts.hold(2)));
+        debts.take_over(&busy, receipts.hold(3));
+        debts.take_over(&busy, receipts.hold(4));
+        for released in [4, 2, 3] {
+            assert_eq!(receipts.take().released, [released]);
+            owed.pop();
+        }
+        assert!(debts.accounts.lock().is_empty());
     }
 }

@@ -8,6 +8,7 @@
 mod receipts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use codec::ClientId;
 use liveness::IncarnationId;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Dialer, Incarnation, NodeId, PeerChannel};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -25,7 +26,6 @@ use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::peers_client::PeersClient;
 use crate::base::proto::{LiveAck, LiveFrame, LiveHello, LiveItem};
 use crate::base::thresholds::Threshold;
-use crate::delivery::held_counts::{Counts, HeldCounts};
 use crate::delivery::newest::NewestByKey;
 use crate::delivery::paused_publishers::PausedPublishers;
 use crate::delivery::waiter::LiveWaiter;
@@ -57,8 +57,8 @@ pub(crate) struct Link {
     bytes_sent: metrics::Counter,
     /// The publishers that the peer has paused; empty while no stream is open.
     pub(crate) paused: PausedPublishers,
-    /// The messages from a log that the peer holds; likewise.
-    pub(crate) held_counts: HeldCounts,
+    /// The bytes that are left of [`Threshold::ReceiptWindowBytes`].
+    receipt_window: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -131,7 +131,7 @@ impl Link {
             drained: Notify::new(),
             bytes_sent: count::peer_sent_bytes(peer.0),
             paused: PausedPublishers::default(),
-            held_counts: HeldCounts::default(),
+            receipt_window: Arc::new(Semaphore::new(Threshold::ReceiptWindowBytes.get())),
         }
     }
 
@@ -272,7 +272,6 @@ impl Link {
             }
             // Releases cannot arrive on a closed stream, so release all waiters now.
             self.paused.set(BTreeSet::new());
-            self.held_counts.set(Counts::new());
             let held = std::mem::take(&mut self.lock().held);
             for waiter in held.into_values() {
                 waiter.released();
@@ -315,17 +314,13 @@ impl Link {
             let next = self.next_after(sent);
             tokio::select! {
                 ack = acks.message() => {
-                    let LiveAck { kind, held, released, paused, held_counts } = ack?.ok_or(StreamError::Closed)?;
+                    let LiveAck { kind, held, released, paused } = ack?.ok_or(StreamError::Closed)?;
                     let Some(AckKind::Upto(upto)) = kind else {
                         return Err(StreamError::UnexpectedResponse);
                     };
                     if let Some(paused) = paused {
                         let names = paused.client_ids.iter().map(String::as_str);
                         self.paused.set(names.filter_map(|name| ClientId::new(name).ok()).collect());
-                    }
-                    if let Some(counts) = held_counts {
-                        let parse = |(name, count): (String, u32)| Some((ClientId::new(&name).ok()?, count));
-                        self.held_counts.set(counts.by_client_id.into_iter().filter_map(parse).collect());
                     }
                     self.acknowledged(to, upto, &held);
                     self.released(to, &released);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raft_store::{Response, Waiter};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use crate::delivery::mailbox::{Mail, Mailbox};
@@ -78,30 +78,38 @@ impl CommandWaiter {
 
 /// Waits for a peer's receipt of a live message, or for a slow subscriber to catch up.
 #[derive(Debug)]
-pub(crate) struct LiveWaiter {
-    mailbox: Arc<Mailbox>,
-    tag: u64,
+pub(crate) enum LiveWaiter {
+    /// A connection, which identifies the PUBLISH by `tag`.
+    Connection { mailbox: Arc<Mailbox>, tag: u64 },
+    /// The message is already acknowledged, and takes room in the peer's receipt window until this is dropped.
+    Window { _room: OwnedSemaphorePermit },
 }
 
 impl LiveWaiter {
     /// Creates a waiter for the PUBLISH identified by `tag`.
     pub(crate) fn new(mailbox: Arc<Mailbox>, tag: u64) -> Self {
-        Self { mailbox, tag }
+        Self::Connection { mailbox, tag }
     }
 
     /// Reports that the peer has received the message, or that its incarnation has ended.
     pub(crate) fn received(self) {
-        self.mailbox.push(Mail::Received { tag: self.tag });
+        if let Self::Connection { mailbox, tag } = self {
+            mailbox.push(Mail::Received { tag });
+        }
     }
 
     /// Reports that the peer has received the message but is delaying the acknowledgement;
     /// `released` follows.
     pub(crate) fn held(&self) {
-        self.mailbox.push(Mail::Held { tag: self.tag });
+        if let Self::Connection { mailbox, tag } = self {
+            mailbox.push(Mail::Held { tag: *tag });
+        }
     }
 
     /// Reports that the acknowledgement is no longer delayed.
     pub(crate) fn released(self) {
-        self.mailbox.push(Mail::Released { tag: self.tag });
+        if let Self::Connection { mailbox, tag } = self {
+            mailbox.push(Mail::Released { tag });
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codec::{ClientId, Qos};
 use futures::FutureExt;
-use raft_store::{Epoch, Incarnation, NodeId, decode_message};
+use raft_store::{Epoch, Incarnation, NodeId, ShardId, decode_message};
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::timeout;
@@ -18,12 +18,11 @@ use crate::base::proto::live_ack::Kind as AckKind;
 use crate::base::proto::live_frame::Kind as FrameKind;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{
-    HeldCounts, LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers,
+    LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, ReceiptRequest,
     SharedOutcome, SharedOutcomeKind,
 };
 use crate::cluster::Cluster;
 use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
-use crate::delivery::held_counts::Counts;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::with_deferred_wakeups;
 use crate::delivery::received::ReceivedItems;
@@ -50,13 +49,6 @@ pub(super) struct LiveReceiver {
     pub(super) receipts: Arc<Receipts>,
 }
 
-/// What the acknowledgements of a stream have said about publishers.
-#[derive(Default)]
-struct Reported {
-    paused: BTreeSet<ClientId>,
-    counts: Counts,
-}
-
 impl LiveReceiver {
     /// Processes items until the stream ends. Never waits for a client.
     pub(super) async fn run(
@@ -69,8 +61,7 @@ impl LiveReceiver {
         let mut must_acknowledge = false;
         let mut paused = self.local.registry.debts.paused.watch();
         paused.mark_changed();
-        let mut held = self.local.registry.debts.held.watch();
-        let (mut reported, mut overdue) = (Reported::default(), Vec::new());
+        let (mut reported, mut overdue) = (BTreeSet::new(), Vec::new());
         loop {
             let frame = tokio::select! {
                 biased;
@@ -78,16 +69,12 @@ impl LiveReceiver {
                 frame = frames.message() => frame?,
                 permit = acks.reserve(), if unacknowledged > 0 || must_acknowledge => {
                     let permit = permit.map_err(|_gone| Status::cancelled("stream closed"))?;
-                    permit.send(Ok(self.ack(upto, &paused.borrow(), &held.borrow(), &mut reported)));
+                    permit.send(Ok(self.ack(upto, &paused.borrow(), &mut reported)));
                     unacknowledged = 0;
                     must_acknowledge = false;
                     continue;
                 }
                 () = self.receipts.released(), if !must_acknowledge => {
-                    must_acknowledge = true;
-                    continue;
-                }
-                _ = held.changed(), if !must_acknowledge => {
                     must_acknowledge = true;
                     continue;
                 }
@@ -105,7 +92,7 @@ impl LiveReceiver {
             self.take_in_turns(batch).await?;
             unacknowledged = unacknowledged.saturating_add(taken);
             if unacknowledged >= ITEMS_PER_ACK_MAX || was_long {
-                let ack = self.ack(upto, &paused.borrow(), &held.borrow(), &mut reported);
+                let ack = self.ack(upto, &paused.borrow(), &mut reported);
                 acks.send(Ok(ack))
                     .await
                     .map_err(|_gone| Status::cancelled("stream closed"))?;
@@ -120,35 +107,24 @@ impl LiveReceiver {
         }
     }
 
-    /// Builds an acknowledgement. It has the `paused` publishers and the `counts` if they have changed.
+    /// Builds an acknowledgement. It has the `paused` publishers if they differ from the `reported` ones.
     fn ack(
         &self,
         upto: u64,
         paused: &BTreeSet<ClientId>,
-        counts: &Counts,
-        reported: &mut Reported,
+        reported: &mut BTreeSet<ClientId>,
     ) -> LiveAck {
         let ReceiptUpdates { held, released } = self.receipts.take();
-        let paused = (*paused != reported.paused).then(|| {
-            reported.paused.clone_from(paused);
+        let paused = (*paused != *reported).then(|| {
+            reported.clone_from(paused);
             let client_ids = paused.iter().map(|id| id.as_str().to_owned()).collect();
             PausedPublishers { client_ids }
-        });
-        let held_counts = (*counts != reported.counts).then(|| {
-            reported.counts.clone_from(counts);
-            let counts = counts
-                .iter()
-                .map(|(id, count)| (id.as_str().to_owned(), *count));
-            HeldCounts {
-                by_client_id: counts.collect(),
-            }
         });
         LiveAck {
             kind: Some(AckKind::Upto(upto)),
             held,
             released,
             paused,
-            held_counts,
         }
     }
 
@@ -207,6 +183,7 @@ impl LiveReceiver {
         let routes = &self.cluster.dispatch.routes;
         match kind {
             ItemKind::Publish(publish) => self.deliver(sequence, publish)?,
+            ItemKind::ReceiptRequest(request) => self.delay_receipt(sequence, &request)?,
             ItemKind::Announcement(announcement) => {
                 let filter = filter(&announcement.filter)?;
                 let position = (self.from, announcement.number);
@@ -232,6 +209,19 @@ impl LiveReceiver {
             // This release numbers no message, so no peer reports an outcome to it.
             ItemKind::SharedOutcome(_) => {}
         }
+        Ok(())
+    }
+
+    fn delay_receipt(&self, sequence: u64, request: &ReceiptRequest) -> Result<(), Status> {
+        let publisher = client_id(&request.client_id)?;
+        let Ok(shard) = u16::try_from(request.shard) else {
+            return Err(Status::invalid_argument("invalid shard"));
+        };
+        let entry = (ShardId(shard), request.index);
+        let hold = || self.receipts.hold(sequence);
+        self.local
+            .registry
+            .delay_receipt(&publisher, entry, &self.local.routes, hold);
         Ok(())
     }
 

@@ -30,7 +30,7 @@ pub(crate) enum Source<'a> {
     Peer(&'a Arc<Receipts>, u64),
     /// A log entry has the message, and the request with this tag has yet to get the shard's response.
     LoggedHere(&'a Arc<Mailbox>, u64),
-    /// This log entry has the message, and no acknowledgement waits for this node.
+    /// This log entry has the message, and any request for its receipt comes separately.
     Log(ShardId, u64),
     /// No acknowledgement waits for the message, as at QoS 0.
     Unacknowledged,
@@ -55,12 +55,7 @@ impl Progress {
     }
 
     /// Passes a hold on to the slowest recipient, or releases it if none lags.
-    fn finish(self, mut hold: Hold) {
-        if self.lagging.is_some()
-            && let Hold::Debt(debt) = &mut hold
-        {
-            debt.delay_acknowledgement();
-        }
+    fn finish(self, hold: Hold) {
         let unheld = match self.lagging {
             Some(lagging) => lagging.hold(hold).err(),
             None => Some(hold),
