@@ -1,8 +1,8 @@
 //! Jobs that a member cannot take, because of an access rule or its Maximum Packet Size.
 //!
 //! A decline remains until its member reports new subscriptions, new rights or a new connection.
-//! The job waits for the other members meanwhile, offline ones included, and ends once all have
-//! declined it.
+//! The job waits for the other members meanwhile, offline and suspended ones included, and ends once
+//! all have declined it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -127,8 +127,6 @@ impl Lender {
                 // The session's connection borrows for this subscription, as a member of its own.
                 let mut others = decliners.iter().filter_map(|it| self.member(*it));
                 others.any(|it| it.client_id == member.client_id)
-            } else if grant.is_suspended {
-                continue;
             } else {
                 let is_withdrawn = self
                     .declines(group)

@@ -130,6 +130,21 @@ fn declined_jobs_wait_for_an_offline_member_at_no_cost_to_the_others() {
 }
 
 #[test]
+fn declined_jobs_wait_for_a_suspended_member() {
+    let mut world = declared(2, 100, 0);
+    world.subscribe(1, 0, Qos::AtLeastOnce, true);
+    world.deny(0, Some(2));
+    world.carry_all();
+    world.pass(60_000);
+    publish(&mut world, 20, plain);
+    world.drain();
+    assert_eq!(world.unfinished(), 10);
+    world.subscribe(1, 0, Qos::AtLeastOnce, false);
+    world.drain();
+    assert_eq!(world.workers[1].received.len(), 10);
+}
+
+#[test]
 fn the_declined_jobs_that_others_pass_are_bounded() {
     let world = with_declined(70_000, 200, plain);
     assert!((32_768..33_000).contains(&world.lender.extent(&group(0)).waiting));

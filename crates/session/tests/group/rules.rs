@@ -44,10 +44,9 @@ impl World {
             let is_dropped = outputs[index + 1..]
                 .starts_with(&[Output::Released(*job), Output::Dropped(Loss::Declined)]);
             if is_dropped || phase == Some(Phase::Dead(Death::Declined)) {
-                for (id, other, _) in self.lender.members_of(group) {
+                for (id, _, _) in self.lender.members_of(group) {
                     assert!(
-                        other.seats[group].grant.is_suspended
-                            || self.declines.contains(&(*job, id)),
+                        self.declines.contains(&(*job, id)),
                         "{id:?} could take {job}"
                     );
                 }
