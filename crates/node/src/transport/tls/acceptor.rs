@@ -145,11 +145,14 @@ fn load_trust(
     let Some(ca_file) = &files.ca else {
         return Ok(None);
     };
-    let trust = ClientTrust::new(Arc::clone(listener), files.roots(contents)?);
+    let roots = files.roots(contents)?;
+    let cas = ca_file.certificates(&contents.ca)?;
+    // Without CRLs, a CA stays usable even if only rustls can parse it.
+    let parsed = Vec::from_iter(cas.iter().flat_map(certificate::parse));
+    let trust = ClientTrust::new(Arc::clone(listener), roots, &parsed);
     let Some(crl_file) = &files.crl else {
         return Ok(Some(trust));
     };
-    let cas = ca_file.certificates(&contents.ca)?;
     let cas: io::Result<Vec<_>> = cas.iter().map(certificate::parse).collect();
     let cas = cas.map_err(|error| ca_file.problem(error))?;
     let trust = trust.with_crls(&cas, &contents.crl);

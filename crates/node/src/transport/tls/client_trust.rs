@@ -6,15 +6,17 @@
 //! - A CRL whose issuer is not in `client_ca` cannot be verified until a client presents that
 //!   issuer. Until then it can revoke certificates, but cannot admit any.
 
-use std::collections::{BTreeMap, HashSet};
+use std::cell::Cell;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::iter::once;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 use tokio_rustls::rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{Cert, EndEntityCert, KeyUsage, spki_for_anchor};
+use webpki::{Cert, EndEntityCert, KeyUsage, VerifiedPath, spki_for_anchor};
 
 use super::crl::{self, Crl, CrlError, CrlStage, CrlValidity, Defect, Position};
 use super::unix_s;
@@ -30,6 +32,8 @@ pub(super) struct ClientTrust {
     algorithms: WebPkiSupportedAlgorithms,
     /// The CAs in `roots` that are not revoked.
     cas: HashSet<Fingerprint>,
+    /// When the last certificate of each CA in `roots` expires.
+    expiries: HashMap<Fingerprint, UnixTime>,
     /// Empty if the listener has no `crl`.
     crls: Vec<Crl>,
     /// The validity of each CRL that no later CRL in the file supersedes.
@@ -72,6 +76,8 @@ pub(super) enum Reason {
     Revoked,
     #[error("the CA of the certificate is revoked")]
     CaRevoked,
+    #[error("the CA of the certificate has expired: renew the CA, and replace it in client_ca")]
+    CaExpired,
     #[error("no CRL covers the certificate: add the CRL of its issuer to the listener's crl file")]
     NoCrl,
     #[error("the CRL for the certificate is not signed by the key of its issuer")]
@@ -81,9 +87,18 @@ pub(super) enum Reason {
 }
 
 impl ClientTrust {
-    /// Trusts `roots`, without revocation checks.
-    pub(super) fn new(listener: Arc<str>, roots: RootCertStore) -> Self {
+    /// Trusts `roots`, whose certificates are `cas`, without revocation checks.
+    pub(super) fn new(listener: Arc<str>, roots: RootCertStore, cas: &[Certificate]) -> Self {
+        let mut expiries = HashMap::new();
+        for ca in cas {
+            let (_, until_s) = ca.validity;
+            let until =
+                UnixTime::since_unix_epoch(Duration::from_secs(until_s.try_into().unwrap_or(0)));
+            let latest = expiries.entry(ca_fingerprint(ca)).or_insert(until);
+            *latest = until.max(*latest);
+        }
         Self {
+            expiries,
             listener,
             cas: roots.roots.iter().map(anchor_fingerprint).collect(),
             roots,
@@ -129,8 +144,15 @@ impl ClientTrust {
     /// replaced, so that a wrong clock cannot block later revocations.
     ///
     /// # Errors
-    /// An older CRL would undo a revocation.
+    /// An older CRL, or the removal of one, would undo a revocation.
     pub(super) fn check_replaces(&self, previous: &Self, now_s: i64) -> Result<(), CrlError> {
+        let is_reinstated = |ca| previous.expiries.contains_key(ca) && !previous.cas.contains(ca);
+        let is_removed = |old: &&Crl| !self.crls.iter().any(|new| new.is_in_series_of(old));
+        if self.cas.iter().any(is_reinstated)
+            && let Some(removed) = previous.crls.iter().find(is_removed)
+        {
+            return Err(CrlError::Removed(removed.validity.issuer.clone()));
+        }
         let is_rolled_back = |old: &&Crl| {
             let successors = self.crls.iter().filter(|new| new.is_in_series_of(old));
             let newest = successors.map(|new| new.validity.this_update).max();
@@ -190,9 +212,32 @@ impl ClientTrust {
         let parsed = EndEntityCert::try_from(leaf).map_err(invalid)?;
         let (algorithms, roots) = (self.algorithms.all, self.roots.roots.as_slice());
         let usage = KeyUsage::client_auth();
-        let path = parsed
-            .verify_for_usage(algorithms, roots, intermediates, now, usage, None, None)
-            .map_err(invalid)?;
+        // `webpki` knows no dates of roots. After an error here, it looks for a path to another root.
+        let has_expired_ca = Cell::new(false);
+        let check_ca =
+            |path: &VerifiedPath<'_>| match self.expiries.get(&anchor_fingerprint(path.anchor())) {
+                Some(&not_after) if not_after < now => {
+                    has_expired_ca.set(true);
+                    Err(webpki::Error::CertExpired {
+                        time: now,
+                        not_after,
+                    })
+                }
+                Some(_) | None => Ok(()),
+            };
+        let verified = parsed.verify_for_usage(
+            algorithms,
+            roots,
+            intermediates,
+            now,
+            usage,
+            None,
+            Some(&check_ca),
+        );
+        if verified.is_err() && has_expired_ca.get() {
+            return Err(Rejection::new(leaf, Reason::CaExpired));
+        }
+        let path = verified.map_err(invalid)?;
         let first: &Cert<'_> = path.end_entity();
         let chain: Vec<_> = once(first)
             .chain(path.intermediate_certificates())
@@ -289,8 +334,7 @@ impl ClientTrust {
         }
         self.cas.clear();
         for ca in trusted {
-            let (subject, key) = (der_contents(&ca.subject), der_contents(&ca.public_key));
-            self.cas.insert(Fingerprint::of_ca(subject, key));
+            self.cas.insert(ca_fingerprint(ca));
             if !self.crls.iter().any(|crl| has_signed(ca, crl)) {
                 self.warnings.push(TrustWarning::CaWithoutCrl(name(ca)));
             }
@@ -335,6 +379,10 @@ fn fingerprint(certificate: &Cert<'_>) -> Fingerprint {
         &CanonicalName::new(certificate.issuer()),
         certificate.serial(),
     )
+}
+
+fn ca_fingerprint(ca: &Certificate) -> Fingerprint {
+    Fingerprint::of_ca(der_contents(&ca.subject), der_contents(&ca.public_key))
 }
 
 fn anchor_fingerprint(anchor: &TrustAnchor<'_>) -> Fingerprint {

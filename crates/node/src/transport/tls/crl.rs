@@ -100,6 +100,10 @@ pub(super) enum CrlError {
         "the CRL of {0:?} is older than the one in use, and would admit revoked certificates: generate a new CRL"
     )]
     Outdated(String),
+    #[error(
+        "the CRL of {0:?} is missing, which would admit the clients of a revoked CA: keep the CRL, or remove the revoked CA from client_ca"
+    )]
+    Removed(String),
 }
 
 /// What makes one CRL unusable.

@@ -66,6 +66,7 @@ impl ClientCertVerifier for TrustVerifier {
                 CertificateError::ApplicationVerificationFailure
             }
             Reason::Revoked | Reason::CaRevoked => CertificateError::Revoked,
+            Reason::CaExpired => CertificateError::Expired,
             Reason::NoCrl | Reason::CrlSignature => CertificateError::UnknownRevocationStatus,
             Reason::CrlExpired(_) => CertificateError::ExpiredRevocationList,
         };

@@ -32,7 +32,7 @@ fn trust(cas: impl AsRef<[u8]>, crls: impl AsRef<[u8]>) -> Result<ClientTrust, C
         .collect();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(cas);
-    ClientTrust::new("tls".into(), roots).with_crls(&parsed, crls.as_ref())
+    ClientTrust::new("tls".into(), roots, &parsed).with_crls(&parsed, crls.as_ref())
 }
 
 fn verify(trust: &ClientTrust, chain: impl AsRef<[u8]>) -> Result<ClientCertificate, Reason> {
@@ -300,4 +300,45 @@ fn the_crl_of_another_ca_with_the_same_name_is_no_successor() {
     assert!(rolled_back.check_replaces(&in_use, issued_s).is_err());
     let without_old = trust(new.pem(), expired(&new, &[])).unwrap();
     assert_eq!(without_old.check_replaces(&in_use, issued_s), Ok(()));
+}
+
+#[test]
+fn a_reload_keeps_the_crl_that_revokes_a_ca() {
+    let root = Authority::new("root");
+    let revoked = root.intermediate("revoked", 7);
+    let cas = [root.pem(), revoked.pem()].concat();
+    let own = current(&revoked, &[]);
+    let in_use = trust(&cas, current(&root, &[7]) + &own).unwrap();
+    let incomplete = trust(&cas, &own).unwrap();
+    assert_eq!(
+        incomplete.check_replaces(&in_use, 0),
+        Err(CrlError::Removed("CN=root".to_owned()))
+    );
+    let without_ca = trust(root.pem(), current(&root, &[7])).unwrap();
+    assert_eq!(without_ca.check_replaces(&in_use, 0), Ok(()));
+}
+
+#[test]
+fn an_expired_ca_admits_no_client_until_it_is_renewed() {
+    let key = KeyPair::generate().unwrap().serialize_pem();
+    let [old, renewed] = [2029, 2031].map(|year| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = date_time_ymd(year, 1, 1);
+        CertifiedIssuer::self_signed(params, KeyPair::from_pem(&key).unwrap()).unwrap()
+    });
+    let client = CertificateParams::default()
+        .signed_by(&KeyPair::generate().unwrap(), &old)
+        .unwrap();
+    for (cas, expected) in [
+        (vec![old.der()], Some(Reason::CaExpired)),
+        (vec![old.der(), renewed.der()], None),
+        (vec![renewed.der(), old.der()], None),
+    ] {
+        let parsed = Vec::from_iter(cas.iter().map(|ca| certificate::parse(ca).unwrap()));
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(cas.into_iter().cloned());
+        let trust = ClientTrust::new("tls".into(), roots, &parsed);
+        assert_eq!(verify(&trust, client.pem()).err(), expected);
+    }
 }
