@@ -119,6 +119,8 @@ struct AdminState {
     event_streams: Arc<Semaphore>,
     /// Allows one backup at a time, because each reads the whole database.
     backups: Arc<Semaphore>,
+    /// Limits the total size of the session imports in progress.
+    import_bytes: Semaphore,
     stop: CancellationToken,
 }
 
@@ -191,6 +193,7 @@ impl Admin {
             has_dashboard: self.has_dashboard,
             event_streams: Arc::new(Semaphore::new(events::STREAMS_MAX)),
             backups: Arc::new(Semaphore::new(1)),
+            import_bytes: Semaphore::new(import::CONCURRENT_BYTES_MAX),
             stop: stop.clone(),
         });
         let router = route::router(&state);

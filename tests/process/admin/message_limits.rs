@@ -1,7 +1,12 @@
 //! Messages and sessions from the admin API have the limits of those from clients.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use testkit::{Cluster, ClusterOptions};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::harness::access::{call, change};
 use crate::harness::scene::options;
@@ -97,4 +102,33 @@ async fn an_imported_session_has_the_mqtt_limits() {
         &["mqtt.max_client_id_length"],
     );
     assert_eq!(import(&"c".repeat(30), json!({})).await.0, 200);
+}
+
+#[tokio::test]
+async fn a_large_import_waits_for_another_one_before_it_sends_its_body() {
+    let cluster = start("a_large_import_waits_for_another_one_before_it_sends_its_body").await;
+    let admin = cluster.admin(1);
+    let announce = async || {
+        let head = format!(
+            "PUT /api/v1/sessions/large HTTP/1.1\r\nHost: {admin}\r\nContent-Type: application/json\r\n\
+             Content-Length: 30000000\r\nExpect: 100-continue\r\n\r\n"
+        );
+        let mut stream = TcpStream::connect(admin).await.unwrap();
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stream
+    };
+    let is_asked_for_body = async |stream: &mut TcpStream| {
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        status == *b"HTTP/1.1 100"
+    };
+    let mut first = announce().await;
+    assert!(is_asked_for_body(&mut first).await);
+    change(admin, ("PUT", "/sessions/small"), &json!({})).await;
+    let mut second = announce().await;
+    timeout(Duration::from_millis(500), second.read_u8())
+        .await
+        .unwrap_err();
+    drop(first);
+    assert!(is_asked_for_body(&mut second).await);
 }

@@ -13,10 +13,11 @@ use raft_store::{
 };
 use session::Subscription;
 use session::group::suspended;
+use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use super::problem::Problem;
-use super::request::{Name, NoParams, Params, read_json};
+use super::request::{Name, NoParams, Params, declared_bytes, read_json};
 use super::response::{Reply, ok};
 use super::{AdminState, publish};
 use crate::access::reserved;
@@ -35,6 +36,8 @@ use crate::resources::overload::{self, SessionKind};
 /// The maximum request size. A session is a single log entry, which delays the shard's other
 /// clients.
 const BODY_BYTES_MAX: usize = 32 << 20;
+/// The total size of the imports that a node handles at once. Each takes several times its size in memory.
+pub(super) const CONCURRENT_BYTES_MAX: usize = BODY_BYTES_MAX + (8 << 20);
 /// How long to wait for all nodes to see the subscriptions.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -47,6 +50,13 @@ pub(super) async fn session(
     request: Request,
 ) -> Reply<SessionImported> {
     let broker = &state.queries()?.broker;
+    let bytes = declared_bytes(request.headers())
+        .unwrap_or(BODY_BYTES_MAX)
+        .min(BODY_BYTES_MAX);
+    let _permit = state
+        .import_bytes
+        .acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX))
+        .await;
     let body: NewSession = read_json(request, BODY_BYTES_MAX).await?;
     let client_id = name.client_id()?;
     let is_bridge = body.queue_offset.is_some() && is_bridge_queue(broker, &client_id);
@@ -58,7 +68,7 @@ pub(super) async fn session(
     }
     // Positions count from 1.
     let offset = body.queue_offset.map(|offset| offset.saturating_add(1));
-    let mut import = validate(client_id, body, broker)?;
+    let mut import = block_in_place(|| validate(client_id, body, broker))?;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     let shard = broker.cluster.shard_of(&import.client_id);
     let created = match offset {

@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use raft_store::NodeId;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::task::block_in_place;
 
 use super::audit::Attempt;
 use super::long_urls;
@@ -115,22 +116,40 @@ pub(super) async fn read_json<T: DeserializeOwned>(
 ) -> Result<T, Problem> {
     let (parts, body) = request.into_parts();
     check_content_type(&parts.headers, "application/json")?;
-    let declared = parts.headers.get(header::CONTENT_LENGTH);
-    let declared: Option<usize> = declared.and_then(|value| value.to_str().ok()?.parse().ok());
-    if declared.is_some_and(|bytes| bytes > bytes_max) {
+    if declared_bytes(&parts.headers).is_some_and(|bytes| bytes > bytes_max) {
         return Err(too_large(bytes_max));
     }
     let bytes = read_body(body, bytes_max).await?;
+    let attempt = parts.extensions.get::<Attempt>();
+    if bytes.len() <= BODY_BYTES_MAX {
+        return parse_json(&bytes, attempt);
+    }
+    // A larger body takes long enough to delay clients.
+    block_in_place(|| parse_json(&bytes, attempt))
+}
+
+/// Returns the Content-Length of a request.
+pub(super) fn declared_bytes(headers: &HeaderMap) -> Option<usize> {
+    headers
+        .get(header::CONTENT_LENGTH)?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
+}
+
+/// Parses a body, and records it in the audit log.
+fn parse_json<T: DeserializeOwned>(bytes: &[u8], attempt: Option<&Attempt>) -> Result<T, Problem> {
     // serde would also accept an array, and assign its elements to the fields in order.
     if bytes.trim_ascii_start().first() != Some(&b'{') {
         return Err(Problem::bad_request("the body must be a JSON object"));
     }
-    let parsed = serde_json::from_slice(&bytes)
+    let parsed = serde_json::from_slice(bytes)
         .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))?;
-    serde_json::from_slice::<ObjectLists>(&bytes)
+    serde_json::from_slice::<ObjectLists>(bytes)
         .map_err(|_array| Problem::bad_request("each user and each rule must be a JSON object"))?;
-    if let Some(attempt) = parts.extensions.get::<Attempt>() {
-        attempt.start_with(&bytes);
+    if let Some(attempt) = attempt {
+        attempt.start_with(bytes);
     }
     Ok(parsed)
 }
