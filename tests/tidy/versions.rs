@@ -1,11 +1,10 @@
-//! The binary and its packages, the chart, the manifests, the documented image and the changelog have one
-//! version. Otherwise a new image starts no rollout, or a cluster mixes releases.
+//! The binary and its packages, the image of the chart and the manifests, and the changelog have one version.
+//! Otherwise a new image starts no rollout, or a cluster mixes releases. The chart has a version of its own.
 
 use crate::repository::{Repository, place};
 
 /// Each file, and the text that precedes every version in it.
-const PLACES: [(&str, &str); 8] = [
-    ("deploy/helm/holdfast/Chart.yaml", "\nversion: "),
+const PLACES: [(&str, &str); 6] = [
     ("deploy/helm/holdfast/Chart.yaml", "\nappVersion: \""),
     ("deploy/helm/holdfast/ci/production-values.yaml", " tag: \""),
     ("deploy/helm/holdfast/README.md", ".com/holdfast:"),
@@ -13,10 +12,6 @@ const PLACES: [(&str, &str); 8] = [
     (
         "deploy/kubernetes/holdfast.yaml",
         "app.kubernetes.io/version: \"",
-    ),
-    (
-        "deploy/kubernetes/holdfast.yaml",
-        "helm.sh/chart: holdfast-",
     ),
     ("deploy/kubernetes/holdfast.yaml", "image: \"holdfast:"),
 ];
@@ -59,7 +54,7 @@ fn a_version_that_was_left_behind_is_found() {
     let repository = Repository::of(&[
         ("Cargo.toml", "\nversion = \"1.2.0\""),
         (CHANGELOG, "\n## Unreleased\n## 1.2.0"),
-        (PLACES[0].0, "\nversion: 1.2.0\nappVersion: \"1.1.0\""),
+        (PLACES[0].0, "\nversion: 7.0.0\nappVersion: \"1.1.0\""),
     ]);
     let violations = check(&repository);
     assert!(violations[0].starts_with(CHANGELOG), "{violations:?}");

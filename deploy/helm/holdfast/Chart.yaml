@@ -2,8 +2,9 @@ apiVersion: v2
 name: holdfast
 description: A clustered MQTT broker whose persistent sessions survive the failure of a node
 type: application
-version: 0.2.0
-appVersion: "0.2.0"
+# Raise this with every change of the chart, including one of appVersion.
+version: 0.4.0
+appVersion: "0.3.0"
 kubeVersion: ">=1.25.0-0"
 keywords: [mqtt, broker, raft]
 annotations:
