@@ -115,6 +115,8 @@ pub(crate) enum Unavailable {
     Status(u16),
     #[error("the response has status 204, but announces a body")]
     UnexpectedBody,
+    #[error("the response ends before its JSON body: send Content-Length: 0 if it has no body")]
+    Interrupted,
     #[error("the content type of the response is not application/json")]
     ContentType,
     #[error("the response neither allows nor denies the login")]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::decision::{Admission, Rejection, Unavailable, Unsupported};
 use super::exchange::{Login, Request, Response};
 use super::{emqx, generic, go_auth, rabbitmq, vernemq};
-use crate::config::HttpDialect;
+use crate::config::{HttpDialect, ResponseMode};
 
 /// Builds the request for a login.
 ///
@@ -44,6 +44,9 @@ pub(super) fn interpret(
         HttpDialect::GoAuth(mode) => go_auth::interpret(response, mode),
         HttpDialect::Rabbitmq => rabbitmq::interpret(response),
     }?;
+    if response.is_interrupted() && dialect != HttpDialect::GoAuth(ResponseMode::Status) {
+        return Err(Unavailable::Interrupted.into());
+    }
     if admission.has_expired() {
         return Err(Unsupported::Expired.into());
     }

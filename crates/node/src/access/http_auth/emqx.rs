@@ -21,9 +21,7 @@ pub(super) fn interpret(response: &Response, login: Login<'_>) -> Result<Admissi
         204 => return Ok(Admission::default()),
         _ => return Err(response.status_rejection()),
     }
-    let content_type = response.header("content-type").unwrap_or_default();
-    let media_type = content_type.split(';').next().unwrap_or_default();
-    if !media_type.trim().eq_ignore_ascii_case("application/json") {
+    if !response.is_json() {
         return Err(Unavailable::ContentType.into());
     }
     let mut fields = Fields::parse(&response.body)?;

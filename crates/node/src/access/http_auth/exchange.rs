@@ -156,6 +156,21 @@ impl Response {
         self.headers.get(name)?.to_str().ok()
     }
 
+    /// Returns whether the content type is `application/json`.
+    pub(super) fn is_json(&self) -> bool {
+        let content_type = self.header("content-type").unwrap_or_default();
+        let media_type = content_type.split(';').next().unwrap_or_default();
+        media_type.trim().eq_ignore_ascii_case("application/json")
+    }
+
+    /// Returns whether the service announced JSON, and closed the connection instead of sending any. The HTTP
+    /// client detects that only if the response has a length or chunks.
+    pub(super) fn is_interrupted(&self) -> bool {
+        let is_framed =
+            self.header("content-length").is_some() || self.header("transfer-encoding").is_some();
+        self.status != 204 && !is_framed && self.is_json() && self.body.trim_ascii().is_empty()
+    }
+
     /// Returns the body without surrounding whitespace.
     ///
     /// # Errors

@@ -392,3 +392,33 @@ fn an_error_does_not_quote_the_url() {
     let error = ureq::Error::BadUri("x:secret@x is missing scheme".to_owned());
     assert!(!Unavailable::from(error).to_string().contains("secret"));
 }
+
+#[test]
+fn a_response_that_ends_before_its_json_body_admits_no_client() {
+    let connect = connect("c1");
+    let login = Login::new(&connect, "192.0.2.7:4711".parse().unwrap()).unwrap();
+    let admits = |format, status, headers: &[(&str, &str)]| {
+        let headers = headers
+            .iter()
+            .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+        let response = Response {
+            status,
+            headers: headers.collect(),
+            body: Vec::new(),
+        };
+        dialect::interpret(format, &response, login).is_ok()
+    };
+    let json = ("content-type", "application/json");
+    for format in [Generic, GoAuth(ResponseMode::Detect)] {
+        assert!(!admits(format, 200, &[json]));
+        assert!(admits(format, 200, &[json, ("content-length", "0")]));
+        assert!(admits(
+            format,
+            200,
+            &[json, ("transfer-encoding", "chunked")]
+        ));
+        assert!(admits(format, 200, &[]));
+        assert!(admits(format, 204, &[json]));
+    }
+    assert!(admits(GoAuth(ResponseMode::Status), 200, &[json]));
+}
