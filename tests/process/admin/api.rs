@@ -333,6 +333,37 @@ async fn retained_messages_are_listed_in_the_order_of_their_topics() {
     .await;
 }
 
+#[tokio::test]
+async fn a_listing_that_needs_many_reads_skips_no_retained_message() {
+    let name = "a_listing_that_needs_many_reads_skips_no_retained_message";
+    let cluster = Cluster::start(
+        name,
+        ClusterOptions {
+            nodes: 1,
+            shards: 16,
+            ..options()
+        },
+    )
+    .await;
+    let topics = Vec::from_iter((0..300).map(|number| format!("r/{number:03}")));
+    for topic in &topics {
+        // Each message fills one read of its shard.
+        let body =
+            json!({ "topic": topic, "payload": "x".repeat(70_000), "qos": 1, "retain": true });
+        assert_eq!(
+            post(&cluster, 1, "/api/v1/publish", &body).await.status,
+            200
+        );
+    }
+    let path = "/api/v1/retained?limit=1000";
+    assert!(get(&cluster, 1, path).await["next_cursor"].is_string());
+    let listed = all(&cluster, 1, path, "retained").await;
+    assert_eq!(
+        Vec::from_iter(listed.iter().map(|it| it["topic"].as_str().unwrap())),
+        topics
+    );
+}
+
 /// What only a node that does not answer knows is missing, and the answer says so.
 #[tokio::test]
 async fn a_node_that_does_not_answer_is_named() {

@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use codec::{Packet, ProtocolVersion, Qos};
+use codec::{Connect, Packet, ProtocolVersion, Qos};
 use serde_json::Value;
-use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until};
 
 use super::logged_messages::roles;
 use super::shared::{IN_TIME, connect, expect_publishes, good_member, member, session};
@@ -260,4 +260,37 @@ async fn a_qos_2_job_that_is_too_large_passes_on_if_its_node_fails_before_the_de
     let _resumed = connect(&cluster, leader, &small).await;
     let mut large = connect(&cluster, leader, &large).await;
     assert_eq!(large.take_message().await.payload.len(), 600);
+}
+
+#[tokio::test]
+async fn a_qos_2_job_that_fits_only_with_a_topic_alias_passes_on() {
+    let cluster = Cluster::start(
+        "a_qos_2_job_that_fits_only_with_a_topic_alias_passes_on",
+        options(),
+    )
+    .await;
+    let topic = "t".repeat(300);
+    let large = session(true, "large", V5);
+    member(&cluster, 1, &large, &topic).await.disconnect().await;
+    let hello = Connect {
+        maximum_packet_size: NonZeroU32::new(500),
+        topic_alias_maximum: Some(5),
+        ..session(true, "small", V5).packet()
+    };
+    let mut small = Client::open(cluster.mqtt(1), "small", V5, cluster.history())
+        .await
+        .unwrap();
+    small.send(&Packet::Connect(Box::new(hello))).await;
+    assert!(matches!(small.recv().await, Ok(Packet::Connack(_))));
+    small
+        .subscribe(&format!("$share/group/{topic}"), Qos::ExactlyOnce)
+        .await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    source.publish_qos1(1, &topic, "defines the alias").await;
+    small.take_message().await;
+    source.publish_qos2(2, &topic, &"x".repeat(300)).await;
+    source.publish_qos2(3, &topic, "fits").await;
+    assert_eq!(small.take_message().await.payload, "fits");
+    let mut large = connect(&cluster, 1, &large).await;
+    assert_eq!(large.take_message().await.payload.len(), 300);
 }

@@ -215,6 +215,13 @@ mod tests {
     }
 
     #[test]
+    fn data_on_another_volume_does_not_enlarge_the_small_one() {
+        let mut split = usage(100, 9_000);
+        split.disk.total = 250;
+        assert_eq!(split.usable(&StorageConfig::with_limits(Some(0), 0)), 250);
+    }
+
+    #[test]
     fn wills_have_a_bounded_reserve() {
         let config = StorageConfig::with_limits(None, 1_000 * MIB);
         let is_exhausted = |free, used| usage(free * MIB, used * MIB).is_exhausted(&config);
