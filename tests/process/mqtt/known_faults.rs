@@ -4,7 +4,7 @@
 use codec::{ProtocolVersion, Qos};
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions};
 
-use super::logged_messages::{roles, subscriber};
+use super::logged_messages::{STEADY_LEADER, roles, subscriber};
 use super::retained_order::retain_all;
 use crate::harness::exchange::{Sent, take, texts};
 use crate::harness::scene::{options, payloads, publisher};
@@ -15,7 +15,7 @@ const V5: ProtocolVersion = ProtocolVersion::V5;
 async fn a_qos_0_message_repeats_on_a_node_whose_stream_is_late() {
     let options = ClusterOptions {
         proxied: true,
-        cluster: "node_down_after = \"60s\"".to_owned(),
+        cluster: format!("{STEADY_LEADER}\nnode_down_after = \"60s\""),
         ..options()
     };
     let mut cluster = Cluster::start(

@@ -11,9 +11,12 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass}
 
 use super::retained_order::both_kinds;
 use crate::harness::exchange::{Sent, publishes, take, texts};
+use crate::harness::operator::balance_leaders;
 use crate::harness::scene::{all_of, options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
+/// Keeps the leader through a pause of a busy machine, for tests that stall a link by the roles of its ends.
+pub(super) const STEADY_LEADER: &str = "election_timeout = [\"4s\", \"5s\"]";
 
 pub(super) async fn subscriber(
     cluster: &Cluster,
@@ -28,6 +31,8 @@ pub(super) async fn subscriber(
 
 /// Returns the leader of shard 0 and its two followers.
 pub(super) async fn roles(cluster: &Cluster) -> (NodeId, NodeId, NodeId) {
+    // Any other leader would hand the shard to the preferred one during the test.
+    balance_leaders(cluster).await;
     let leader = cluster.leaders().await[&0];
     let others = cluster.others(leader);
     (leader, others[0], others[1])
@@ -152,7 +157,7 @@ async fn behind_the_log(
         name,
         ClusterOptions {
             proxied: true,
-            cluster: "lease = \"20s\"\nnode_down_after = \"60s\"".to_owned(),
+            cluster: format!("{STEADY_LEADER}\nlease = \"20s\"\nnode_down_after = \"60s\""),
             environment,
             ..options()
         },
