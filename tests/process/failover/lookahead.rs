@@ -25,6 +25,12 @@ async fn with_backlog(cluster: &Cluster, filter: &str, qos: Qos, count: u64) -> 
     let mut client = connected(cluster, 1, &backend()).await;
     client.subscribe(filter, qos).await;
     client.disconnect().await;
+    // A message that is assigned to the old connection would arrive with DUP.
+    wait_until("the backend is offline", IN_TIME, async || {
+        let shown = ask_json(cluster.admin(1), &["sessions", "show", "backend"]).await;
+        shown["client"]["connected"] == false
+    })
+    .await;
     let mut source = publisher(cluster, 2, "source", V5).await;
     publish_all(&mut source, qos, "t/x", &payloads("n", 0..count)).await;
     connected(cluster, 1, &backend()).await

@@ -187,6 +187,11 @@ async fn a_new_member_gets_the_backlog_of_offline_members() {
             .disconnect()
             .await;
     }
+    // A QoS 2 message that is lent to a member would wait for that member.
+    wait_until("the members are offline", IN_TIME, async || {
+        group(&cluster).await["members_connected"] == 0
+    })
+    .await;
     let mut sent = payloads("n", 0..1_000);
     publish(&cluster, Qos::ExactlyOnce, &sent).await;
     let new = good_member(&cluster, &[2], session(true, "new", V5), "jobs").await;
