@@ -183,9 +183,12 @@ async fn many_filters_share_the_commits_of_a_persistent_session() {
     let cluster = node(name, "").await;
     let devices = payloads("device", 0..1_000);
     retain(&cluster, &devices).await;
+    // The gauge can be a second old, and would then count the entries that stored the values.
     let entries = async || {
-        let name = "holdfast_raft_applied_index";
-        cluster.metric(1, name, ("shard", "0")).await
+        let (_, body) = cluster.get(1, "/api/v1/shards").await.unwrap();
+        let shown: serde_json::Value = serde_json::from_str(&body).unwrap();
+        let replica = &shown["shards"][0]["replicas"][0];
+        replica["applied_index"].as_u64().unwrap()
     };
     let mut hub = connect(&cluster, &ConnectOptions::persistent("hub", V5)).await;
     let before = entries().await;
@@ -196,7 +199,7 @@ async fn many_filters_share_the_commits_of_a_persistent_session() {
         assert_eq!(hub.take().await.unwrap().payload, *device);
     }
     let used = entries().await - before;
-    assert!(used < 100.0, "{used} entries");
+    assert!(used < 100, "{used} entries");
 }
 
 #[tokio::test]
