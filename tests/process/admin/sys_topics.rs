@@ -9,7 +9,7 @@ use testkit::{
     wait_until,
 };
 
-use crate::cli::commands::ask;
+use crate::harness::operator::insist;
 use crate::harness::scene::{options, publisher, tag};
 
 const IN_TIME: Duration = Duration::from_secs(30);
@@ -51,7 +51,8 @@ async fn wait_for(cluster: &Cluster, node: NodeId, topic: &str, is_wanted: impl 
 async fn the_topics_of_a_removed_node_are_deleted() {
     let cluster = cluster("the_topics_of_a_removed_node_are_deleted").await;
     wait_for(&cluster, 1, "$SYS/node/3/up", |text| text == "1").await;
-    ask(cluster.admin(1), &["members", "remove", "3"]).await;
+    // Node 1 refuses the removal until it has heard from node 2.
+    insist(&cluster, 1, "members remove 3").await;
     for topic in ["$SYS/node/3/up", "$SYS/node/3/uptime"] {
         wait_until(topic, IN_TIME, async || {
             value(&cluster, 1, topic).await.is_none()
