@@ -527,24 +527,33 @@ async fn each_role_may_do_its_own_and_every_change_is_in_the_audit_log() {
     let forbidden: Value = serde_json::from_str(&forbidden.body).unwrap();
     assert_eq!(forbidden["required_role"], "operator");
 
-    check_audit(&cluster);
+    check_audit(&cluster).await;
 }
 
 /// What `each_role_may_do_its_own…` has done is in the log, without any token.
-fn check_audit(cluster: &Cluster) {
-    let log = std::fs::read_to_string(cluster.log_file(1)).unwrap();
-    let audited = |who: &str, route: &str, result: u16| {
-        let lines = log
-            .lines()
-            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        lines
-            .filter(|line| line["target"] == "holdfast::audit")
-            .any(|line| line["who"] == who && line["route"] == route && line["result"] == result)
-    };
-    assert!(audited("ops", "/api/v1/publish", 200), "{log}");
-    assert!(audited("grafana", "/api/v1/publish", 403));
-    assert!(audited("unknown", "/api/v1/publish", 401));
-    assert!(audited("root", "/api/v1/log/level", 200));
+async fn check_audit(cluster: &Cluster) {
+    let read_log = || std::fs::read_to_string(cluster.log_file(1)).unwrap();
+    // The viewer's second attempt is the last request, so the log is complete once it appears.
+    for (who, route, result, times) in [
+        ("ops", "/api/v1/publish", 200_u16, 1_usize),
+        ("unknown", "/api/v1/publish", 401, 1),
+        ("root", "/api/v1/log/level", 200, 1),
+        ("grafana", "/api/v1/publish", 403, 2),
+    ] {
+        let is_wanted = |line: &Value| {
+            line["target"] == "holdfast::audit"
+                && line["who"] == who
+                && line["route"] == route
+                && line["result"] == result
+        };
+        wait_until(&format!("{who} is audited"), IN_TIME, async || {
+            let log = read_log();
+            let lines = log.lines().flat_map(serde_json::from_str::<Value>);
+            lines.filter(is_wanted).count() >= times
+        })
+        .await;
+    }
+    let log = read_log();
     for token in [VIEWER, OPERATOR, ADMIN] {
         assert!(!log.contains(token), "a token is in the log");
     }
