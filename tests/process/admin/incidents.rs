@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::cli::commands::{ask, ask_json, holdfast};
 use crate::harness::access::{add_users, connected, rule, store_rules};
 use crate::harness::exchange::Sent;
-use crate::harness::operator::command;
+use crate::harness::operator::{command, wait_offline};
 use crate::harness::scene::{options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -137,6 +137,7 @@ async fn larger_offline_queues_hide_no_connected_consumer() {
             _ => client.disconnect().await,
         }
     }
+    wait_offline(&cluster, 1, 2).await;
     let mut source = publisher(&cluster, 1, "source", V5).await;
     for topic in ["old", "new"] {
         publish_all(&mut source, Qos::AtLeastOnce, topic, &payloads("m", 0..5)).await;
@@ -236,6 +237,7 @@ async fn refusals_include_limits_invalid_packets_and_every_deciding_rule() {
     let mut offline = connected(&cluster, 1, &ConnectOptions::persistent("offline", V5)).await;
     offline.subscribe("full/x", Qos::AtLeastOnce).await;
     offline.disconnect().await;
+    wait_offline(&cluster, 1, 1).await;
     let mut client = connected(&cluster, 2, &ConnectOptions::persistent("meter", V5)).await;
     client.subscribe("first/x", Qos::AtMostOnce).await;
     for topic in ["secret/x", "typo", "full/x", "full/x"] {

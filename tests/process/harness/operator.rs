@@ -80,6 +80,18 @@ pub(crate) async fn wait_members(cluster: &Cluster, asked: NodeId, members: &[No
     .await;
 }
 
+/// Waits until `node` lists exactly `count` offline clients. Until a disconnection is recorded,
+/// messages for the session are in flight instead of queued.
+pub(crate) async fn wait_offline(cluster: &Cluster, node: NodeId, count: usize) {
+    let path = "/api/v1/clients?filter=connected=false&limit=1000";
+    wait_until("the clients are offline", READY_WITHIN, async || {
+        let (_, body) = cluster.get(node, path).await.unwrap_or_default();
+        let page: Value = serde_json::from_str(&body).unwrap_or_default();
+        page["clients"].as_array().map(Vec::len) == Some(count)
+    })
+    .await;
+}
+
 /// Makes the node with the lowest id the leader of shard 0, which declares nodes down.
 pub(crate) async fn balance_leaders(cluster: &Cluster) {
     let first = cluster.running()[0];

@@ -8,7 +8,7 @@ use testkit::{
 };
 
 use crate::cli::commands::ask;
-use crate::harness::operator::wait_idle;
+use crate::harness::operator::{wait_idle, wait_offline};
 use crate::harness::scene::{options, payloads, publish_all, publisher};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -167,6 +167,7 @@ async fn a_full_queue_rejects_a_broadcast_that_takes_several_steps() {
         subscribe_offline(&cluster, &name, "all").await;
     }
     subscribe_offline(&cluster, "last", "#").await;
+    wait_offline(&cluster, 1, 11).await;
     let mut sender = publisher(&cluster, 1, "sender", V5).await;
     let mut codes = Vec::new();
     for (id, topic) in (1..).zip(["own", "all", "all"]) {
