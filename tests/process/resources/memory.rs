@@ -163,6 +163,7 @@ async fn a_subscriber_that_stops_reading_delays_its_publishers_once() {
         name,
         ClusterOptions {
             limits,
+            alone: true,
             ..options()
         },
     )
