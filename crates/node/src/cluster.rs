@@ -45,6 +45,7 @@ use crate::cluster::peer_reports::PeerReports;
 use crate::cluster::proposal::unnumbered;
 use crate::cluster::visibility::Visibility;
 use crate::config::{Config, LimitsConfig, QueueOverflow};
+use crate::delivery::backlog::LiveLimits;
 use crate::delivery::incarnation::LocalIncarnation;
 
 /// How long the applied index that a peer has reported counts.
@@ -118,6 +119,17 @@ impl Cluster {
     /// Returns the current `[limits]`.
     pub(crate) fn limits(&self) -> Arc<LimitsConfig> {
         Arc::clone(&self.limits.borrow())
+    }
+
+    /// Returns the mailbox limits for live messages, which equal those of a session's queue.
+    pub(crate) fn live_limits(&self) -> LiveLimits {
+        let limits = self.limits();
+        LiveLimits {
+            messages_max: usize::try_from(limits.queue_max_messages)
+                .unwrap_or(usize::MAX)
+                .max(1),
+            bytes_max: usize::try_from(limits.queue_max_bytes).unwrap_or(usize::MAX),
+        }
     }
 
     /// Returns the lowest applied index of a shard that a serving peer has reported within the last

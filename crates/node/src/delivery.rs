@@ -20,6 +20,7 @@ pub(crate) mod peer_stream;
 pub(crate) mod peer_streams;
 pub(crate) mod pressure;
 pub(crate) mod progress;
+pub(crate) mod receipt_window;
 pub(crate) mod received;
 pub(crate) mod recent_disconnects;
 pub(crate) mod registry;

@@ -379,7 +379,6 @@ async fn a_slow_subscriber_slows_scripts_that_use_a_new_client_id_for_each_messa
     let name = "a_slow_subscriber_slows_scripts_that_use_a_new_client_id_for_each_message";
     let options = ClusterOptions {
         limits: "queue_max_messages = 60",
-        environment: &[("HOLDFAST_TEST_THRESHOLDS", "receipt_window_bytes=20000")],
         ..sharded()
     };
     let cluster = Cluster::start(name, options).await;
@@ -425,13 +424,12 @@ async fn a_lagging_replica_delays_acknowledgements_beyond_its_receipt_window() {
     retained.publish(&mut other, 1).await;
     other.send(&retained.packet(2, false)).await;
     plain.publish(&mut source, 1).await;
-    plain.publish(&mut source, 2).await;
-    source.send(&plain.packet(3, false)).await;
+    source.send(&plain.packet(2, false)).await;
     let_pass(Duration::from_secs(1)).await;
     assert_eq!(other.ping_barrier().await, []);
     assert_eq!(source.ping_barrier().await, []);
     cluster.heal();
-    assert_eq!(take(&mut hub, 6).await.len(), 6);
+    assert_eq!(take(&mut hub, 5).await.len(), 5);
     assert_eq!(other.expect_puback(2).await, ReasonCode::Success);
-    assert_eq!(source.expect_puback(3).await, ReasonCode::Success);
+    assert_eq!(source.expect_puback(2).await, ReasonCode::Success);
 }

@@ -1,8 +1,8 @@
 //! Executes the requests that may change state, and records them in the audit log.
 //!
 //! Invariants:
-//! - A request is recorded before it takes effect, so the record survives a killed process.
-//! - Each request has exactly one result line, which is written before the response is sent.
+//! - A request is passed to the log output before it takes effect.
+//! - Each request has exactly one result line, which is passed on before the response is sent.
 //! - A change runs in its own task, so a caller that disconnects cannot interrupt it.
 
 mod subject;

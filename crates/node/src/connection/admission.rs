@@ -11,7 +11,6 @@ use crate::access::{AccessPolicy, Principal, reserved};
 use crate::broker::Broker;
 use crate::cluster::Cluster;
 use crate::connection::login::{self, LoginMethod};
-use crate::delivery::backlog::LiveLimits;
 use crate::metrics::causes::{CloseCause, RejectCause};
 use crate::metrics::count::{self, AclAction};
 use crate::transport::Origin;
@@ -148,16 +147,5 @@ pub(super) fn keep_alive(connect: &Connect, max: Option<u16>) -> u16 {
             max
         }
         Some(_) | None => requested,
-    }
-}
-
-/// Returns the mailbox limits for live messages, which equal those of a session's queue.
-pub(super) fn live_limits(cluster: &Cluster) -> LiveLimits {
-    let limits = cluster.limits();
-    LiveLimits {
-        messages_max: usize::try_from(limits.queue_max_messages)
-            .unwrap_or(usize::MAX)
-            .max(1),
-        bytes_max: usize::try_from(limits.queue_max_bytes).unwrap_or(usize::MAX),
     }
 }

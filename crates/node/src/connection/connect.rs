@@ -17,7 +17,7 @@ use crate::broker::Broker;
 use crate::cluster::Cluster;
 use crate::cluster::epochs::newest_epoch;
 use crate::connection::admission::{
-    Admitted, check_client_id, check_client_id_length, check_will, live_limits, without_content,
+    Admitted, check_client_id, check_client_id_length, check_will, without_content,
 };
 use crate::connection::client::Client;
 use crate::connection::connect_wait::{Arrival, OVERTAKEN, UNAVAILABLE};
@@ -223,7 +223,7 @@ async fn open(
         Err(refused) => return refuse(wire, connect, &origin, refused).await,
     };
     let mailbox = Arc::new(Mailbox::new(
-        live_limits(&broker.cluster),
+        broker.cluster.live_limits(),
         &broker.resources.pressure,
     ));
     let connection = local.registry.open(&mailbox);

@@ -94,18 +94,20 @@ impl Connection {
         else {
             return;
         };
-        let mut waiter = link.reserve_receipt_window(publish.bytes);
-        if waiter.is_none() {
+        let limits = self.broker.cluster.live_limits();
+        let waiter = if let Some(room) = link.receipt_window.reserve(publish.bytes, limits) {
+            LiveWaiter::Window { _room: room }
+        } else {
             publish.awaited = publish.awaited.saturating_add(1);
             self.requests.outstanding = self.requests.outstanding.saturating_add(1);
-            waiter = Some(LiveWaiter::new(Arc::clone(&self.mailbox), tag));
-        }
+            LiveWaiter::new(Arc::clone(&self.mailbox), tag)
+        };
         let request = ReceiptRequest {
             client_id: self.client.client_id.as_str().to_owned(),
             shard: shard.0.into(),
             index,
         };
         let bytes = request.client_id.len();
-        link.send(ItemKind::ReceiptRequest(request), bytes, waiter);
+        link.send(ItemKind::ReceiptRequest(request), bytes, Some(waiter));
     }
 }

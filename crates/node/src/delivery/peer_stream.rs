@@ -8,7 +8,6 @@
 mod receipts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use codec::ClientId;
 use liveness::IncarnationId;
 use parking_lot::{Mutex, MutexGuard};
 use raft_store::{Dialer, Incarnation, NodeId, PeerChannel};
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -28,6 +27,7 @@ use crate::base::proto::{LiveAck, LiveFrame, LiveHello, LiveItem};
 use crate::base::thresholds::Threshold;
 use crate::delivery::newest::NewestByKey;
 use crate::delivery::paused_publishers::PausedPublishers;
+use crate::delivery::receipt_window::ReceiptWindow;
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::count;
 
@@ -57,8 +57,8 @@ pub(crate) struct Link {
     bytes_sent: metrics::Counter,
     /// The publishers that the peer has paused; empty while no stream is open.
     pub(crate) paused: PausedPublishers,
-    /// The bytes that are left of [`Threshold::ReceiptWindowBytes`].
-    receipt_window: Arc<Semaphore>,
+    /// The messages in a log that are acknowledged, and whose receipts the peer has yet to send.
+    pub(crate) receipt_window: ReceiptWindow,
 }
 
 #[derive(Debug, Default)]
@@ -131,7 +131,7 @@ impl Link {
             drained: Notify::new(),
             bytes_sent: count::peer_sent_bytes(peer.0),
             paused: PausedPublishers::default(),
-            receipt_window: Arc::new(Semaphore::new(Threshold::ReceiptWindowBytes.get())),
+            receipt_window: ReceiptWindow::new(),
         }
     }
 

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use raft_store::{Response, Waiter};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::delivery::mailbox::{Mail, Mailbox};
+use crate::delivery::receipt_window::Room;
 use crate::delivery::shared::{Claim, ShardOffer};
 
 /// Waits for the response to a command.
@@ -82,7 +83,7 @@ pub(crate) enum LiveWaiter {
     /// A connection, which identifies the PUBLISH by `tag`.
     Connection { mailbox: Arc<Mailbox>, tag: u64 },
     /// The message is already acknowledged, and takes room in the peer's receipt window until this is dropped.
-    Window { _room: OwnedSemaphorePermit },
+    Window { _room: Room },
 }
 
 impl LiveWaiter {

@@ -282,6 +282,7 @@ impl LiveReceiver {
                 &client_id,
                 &live_message,
                 source,
+                || self.cluster.live_limits(),
             );
         }
         Ok(())

@@ -1,15 +1,7 @@
 //! Which of the items in a stream the peer has received.
 
-use std::sync::Arc;
-
 use super::{Link, Queue, Sent};
-use crate::base::thresholds::Threshold;
 use crate::delivery::newest::Key;
-use crate::delivery::waiter::LiveWaiter;
-use crate::metrics::count;
-
-/// The least that a message takes of the receipt window, which then has room for 128 messages.
-const WINDOW_BYTES_MIN: usize = 4096;
 
 impl Queue {
     fn contains(&self, sequence: u64) -> bool {
@@ -20,17 +12,6 @@ impl Queue {
 }
 
 impl Link {
-    /// Reserves room for a message that is acknowledged before its receipt. Returns the waiter that frees the
-    /// room, or `None` if the publisher must wait for the receipt.
-    pub(crate) fn reserve_receipt_window(&self, bytes: usize) -> Option<LiveWaiter> {
-        let bytes = u32::try_from(bytes.max(WINDOW_BYTES_MIN)).ok()?;
-        let Ok(permit) = Arc::clone(&self.receipt_window).try_acquire_many_owned(bytes) else {
-            count::reached(Threshold::ReceiptWindowBytes);
-            return None;
-        };
-        Some(LiveWaiter::Window { _room: permit })
-    }
-
     /// Returns the newest item's position, or `None` if the peer has no incarnation.
     pub(crate) fn newest(&self) -> Option<Sent> {
         let queue = self.lock();

@@ -12,7 +12,9 @@ use session::StoredMessage;
 use super::{LiveMessage, Registry, Source};
 use crate::base::thresholds::Threshold;
 use crate::delivery::ahead_of_log::{Ahead, AheadOfLog, first_missing};
+use crate::delivery::backlog::LiveLimits;
 use crate::delivery::delayed_acks::Hold;
+use crate::delivery::receipt_window::{ReceiptWindow, Room};
 use crate::delivery::routes::RouteMap;
 use crate::metrics::count;
 
@@ -25,6 +27,8 @@ struct EarlyMessage {
     stored: StoredMessage,
     /// Its receipt, unless that has been sent.
     hold: Option<Hold>,
+    /// The room for a message whose receipt has been sent.
+    _room: Option<Room>,
 }
 
 /// The delayed receipts for the messages of one entry, with their publishers.
@@ -37,6 +41,8 @@ pub(super) struct LogOrder {
     waiting: Mutex<AheadOfLog<EarlyMessage>>,
     /// Their memory. Every message checks it, and it is almost always 0.
     bytes: AtomicUsize,
+    /// The waiting messages whose receipts have been sent.
+    window: ReceiptWindow,
     /// By entry. Bounded by the messages that publishers have in flight, and by the receipt windows.
     receipts: Mutex<BTreeMap<(ShardId, u64), EntryReceipts>>,
 }
@@ -46,6 +52,7 @@ impl LogOrder {
         Self {
             waiting: Mutex::new(AheadOfLog::new()),
             bytes: AtomicUsize::new(0),
+            window: ReceiptWindow::new(),
             receipts: Mutex::default(),
         }
     }
@@ -68,6 +75,7 @@ impl Registry {
         publisher: &ClientId,
         live: &LiveMessage<'_>,
         source: Source<'_>,
+        limits: impl FnOnce() -> LiveLimits,
     ) {
         if self.log_order.bytes() == 0 && first_missing(&after, routes.applied()).is_none() {
             self.deliver(publisher, live, source);
@@ -84,9 +92,13 @@ impl Registry {
             self.drop_for_lack_of_memory(publisher, live);
             return;
         }
-        let mut hold = None;
+        let (mut hold, mut room) = (None, None);
         if let Source::Peer(receipts, sequence) = source {
-            if self.log_order.bytes() < Threshold::ReceiptWindowBytes.get() {
+            room = self
+                .log_order
+                .window
+                .reserve(live.message.memory_bytes(), limits());
+            if room.is_some() {
                 self.debts
                     .delay_receipt(publisher, || receipts.hold(sequence));
             } else {
@@ -101,6 +113,7 @@ impl Registry {
             message: EarlyMessage {
                 stored: live.detached(),
                 hold,
+                _room: room,
             },
         };
         self.log_order
