@@ -150,11 +150,11 @@ async fn a_bridge_disconnects_from_a_remote_broker_that_sends_more_than_it_can_h
     for _ in 0..2 {
         let mut remote = Remote::accept(&listener, false).await;
         for id in 1..=3_000 {
-            let packet = wire::encode(&message.packet(id, false), V5);
-            if remote.stream.write_all(&packet).await.is_err() {
-                break;
-            }
+            remote.send(&message.packet(id, false)).await;
         }
+        // A broker that reads only after it has sent everything still gets the acknowledgements.
+        remote.wait_for(PacketType::Pubrec).await;
+        remote.wait_for(PacketType::Disconnect).await;
     }
     // Each connection has forwarded messages, so the delay before the next one does not grow.
     let is_prompt = |line: &&str| line.contains("this node can hold") && line.contains("500ms");

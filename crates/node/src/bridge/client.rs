@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use codec::{
-    Ack, Connack, Connect, Decoder, Limits, Packet, PacketId, ProtocolVersion, Qos, ReasonCode,
-    TopicFilter, Unsubscribe, Utf8, encode,
+    Ack, Connack, Connect, Decoder, Disconnect, Limits, Packet, PacketId, ProtocolVersion, Qos,
+    ReasonCode, TopicFilter, Unsubscribe, Utf8, encode,
 };
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, copy, sink, split};
 use tokio::time::timeout;
 
 use super::error::BridgeError;
@@ -259,6 +259,19 @@ impl Link {
             released.map_err(|_elapsed| BridgeError::KeepAliveTimeout)??;
         }
         Ok(())
+    }
+
+    /// Sends DISCONNECT, and discards the input until the broker closes the connection. Closing with unread
+    /// input would reset the connection, and the broker could then miss the last acknowledgements.
+    pub(super) async fn disconnect(&mut self) {
+        let closed = async {
+            self.outgoing
+                .enqueue(&Packet::Disconnect(Disconnect::new(ReasonCode::Success)))?;
+            let discarded = async { Ok(copy(&mut self.incoming.reader, &mut sink()).await?) };
+            tokio::try_join!(self.outgoing.flush(), discarded)
+        };
+        // The connection is dropped in any case.
+        timeout(CONNACK_TIMEOUT, closed).await.ok();
     }
 
     /// Waits until a packet has arrived, if `may_read`, or the output has been written (`None`).

@@ -64,6 +64,9 @@ impl<'a> Relay<'a> {
                 break error;
             }
         };
+        if matches!(error, BridgeError::TooManyWaiting) {
+            self.remote.link.disconnect().await;
+        }
         for leg in self.legs() {
             leg.count_forwarded();
             leg.progress.interrupt(error.to_string());
