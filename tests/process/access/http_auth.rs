@@ -174,6 +174,17 @@ async fn only_denials_count_as_failed_logins() {
     }
     assert_eq!(codes[0], DENIED);
     assert!(codes.contains(&ReasonCode::ConnectionRateExceeded));
+
+    // One password with many client IDs locks out no other password, but many passwords do.
+    codes.clear();
+    for attempt in 0..20 {
+        let guess = transient("c1", V5, ("alice", &format!("guess-{attempt}")));
+        let (address, history) = (setup.cluster.mqtt(1), setup.cluster.history());
+        let error = Client::connect(address, &guess, history).await.err();
+        codes.push(error.unwrap().reason_code().unwrap());
+    }
+    assert_eq!(codes[..9], [DENIED; 9]);
+    assert!(codes.contains(&ReasonCode::ConnectionRateExceeded));
 }
 
 #[tokio::test]

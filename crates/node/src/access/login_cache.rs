@@ -31,6 +31,9 @@ pub(crate) struct Logins {
     hashing_memory: Arc<Semaphore>,
     hashing_kib_max: u32,
     pub(crate) throttle: Throttle,
+    /// Counts a password that `auth.http` denies again with another client ID. That may be a guess of the ID,
+    /// or a device with an old password and random IDs, which must not lock out other passwords.
+    pub(crate) client_id_throttle: Throttle,
     /// Successful logins on this node. A peer whose password file has another hash for a user
     /// replaces that user's verification, but not this entry.
     accepted: DigestCache,
@@ -116,6 +119,7 @@ impl Logins {
             hashing_memory: Arc::new(Semaphore::new(permits(hashing_kib_max))),
             hashing_kib_max,
             throttle: Throttle::new(),
+            client_id_throttle: Throttle::new(),
             accepted: DigestCache::new(),
             verifications: Verifications::new(),
             unresolved: Mutex::default(),

@@ -224,10 +224,25 @@ impl Login<'_> {
         } = self;
         let (client_id, user) = (connect.client_id.as_str(), claimed(connect));
         check_throttle(broker, origin, user)?;
-        let result = service.authenticate(&broker.authentication.logins, connect, origin.address);
+        let (logins, source) = (&broker.authentication.logins, origin.address.ip());
+        let password = logins.digest(user.unwrap_or_default(), None, connect.password.as_deref());
+        if logins.refused.has(&password)
+            && !logins
+                .client_id_throttle
+                .admits(source, user, Instant::now())
+        {
+            return Err(THROTTLED);
+        }
+        let result = service.authenticate(logins, connect, origin.address);
         let admission = result.await.map_err(|rejected| {
             if rejected.is_new_guess {
-                record_attempt(broker, origin, user, false);
+                if logins.refused.add(password) {
+                    record_attempt(broker, origin, user, false);
+                } else {
+                    logins
+                        .client_id_throttle
+                        .failed(source, user, Instant::now());
+                }
             }
             // A string field is escaped in the log.
             let reason = rejected.reason.to_string();
@@ -251,6 +266,9 @@ impl Login<'_> {
             Failure::refused(rejected.reason.cause())
         })?;
         record_attempt(broker, origin, user, true);
+        if let Some(user) = user {
+            logins.client_id_throttle.succeeded(source, user);
+        }
         let expires_at = admission.expires_at;
         let principal = Principal {
             user: connect.username.as_ref().map(Utf8::detached),
