@@ -32,6 +32,8 @@ async fn cluster(name: &'static str, nodes: u16) -> Cluster {
     let options = ClusterOptions {
         nodes,
         auth,
+        // An exchange stays open while the test computes the proofs of others.
+        limits: "[mqtt]\nconnect_timeout = \"60s\"",
         ..options()
     };
     Cluster::start(name, options).await

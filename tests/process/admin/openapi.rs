@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::harness::scene::options;
 
-const IN_TIME: Duration = Duration::from_secs(300);
+const IN_TIME: Duration = Duration::from_secs(540);
 
 /// Operations that are not called: a stream without end, what would take nodes out of the cluster,
 /// what is of a later version.

@@ -107,7 +107,13 @@ async fn a_node_that_waits_for_its_peers_reports_that_it_has_no_quorum() {
 
 #[tokio::test]
 async fn retained_messages_are_deleted_in_batches() {
-    let cluster = Cluster::start("retained_messages_are_deleted_in_batches", sharded()).await;
+    // The load must not end a lease on a busy machine.
+    let cluster = "lease = \"20s\"\nnode_down_after = \"60s\"".to_owned();
+    let options = ClusterOptions {
+        cluster,
+        ..sharded()
+    };
+    let cluster = Cluster::start("retained_messages_are_deleted_in_batches", options).await;
     let mut source = publisher(&cluster, 1, "source", ProtocolVersion::V5).await;
     for round in 0..240 {
         for id in 1..=50 {

@@ -32,6 +32,15 @@ async fn wait_for(cluster: &Cluster, topic: &str, payload: &str) {
     .await;
 }
 
+/// Waits until the bridge has no message in flight, which it would send again after an outage.
+async fn wait_acknowledged(site: &Cluster) {
+    wait_until("the backlog is empty", IN_TIME, async || {
+        let directions = wait_state(site, "connected").await;
+        directions.iter().any(|it| it["backlog"] == 0)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn retained_messages_converge_after_an_outage() {
     let name = "retained_messages_converge_after_an_outage";
@@ -43,6 +52,7 @@ async fn retained_messages_converge_after_an_outage() {
     wait_state(&site, "connected").await;
     retain(&site, "both/hub", "old", Qos::AtLeastOnce).await;
     wait_for(&hub, "both/hub", "old").await;
+    wait_acknowledged(&site).await;
     link.refuse(true);
     link.cut();
     wait_state(&site, "disconnected").await;
@@ -190,6 +200,7 @@ async fn a_3_1_1_bridge_keeps_the_changes_of_both_sides_after_an_outage() {
         retain(&site, topic, "old", Qos::AtLeastOnce).await;
         wait_for(&hub, topic, "old").await;
     }
+    wait_acknowledged(&site).await;
     link.refuse(true);
     link.cut();
     wait_state(&site, "disconnected").await;
