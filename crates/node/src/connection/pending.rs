@@ -44,7 +44,7 @@ pub(super) struct PendingPublishes {
     publishes: VecDeque<PendingPublish>,
     /// Total size of their messages.
     bytes: usize,
-    /// Those whose receipts have yet to be requested, in the same order.
+    /// The receipts that have yet to be requested, in the order of their PUBLISHes.
     pub(super) unrequested: VecDeque<LogReceipts>,
     /// PUBRELs in flight to the shard, by tag.
     pub(super) releases: BTreeMap<u64, PacketId>,
