@@ -276,12 +276,13 @@ fn check_levels(filter: &str) -> Result<(), DecodeError> {
     if filter.is_empty() {
         return Err(DecodeError::TopicFilterEmpty);
     }
-    let mut levels = filter.split('/').peekable();
+    // Splitting bytes is several times as fast as splitting text into many short levels.
+    let mut levels = filter.as_bytes().split(|byte| *byte == b'/').peekable();
     while let Some(level) = levels.next() {
-        if level.contains('#') && (level != "#" || levels.peek().is_some()) {
+        if level.contains(&b'#') && (level != b"#" || levels.peek().is_some()) {
             return Err(DecodeError::MultiLevelWildcardMisplaced);
         }
-        if level.contains('+') && level != "+" {
+        if level.contains(&b'+') && level != b"+" {
             return Err(DecodeError::SingleLevelWildcardMisplaced);
         }
     }

@@ -79,6 +79,9 @@ impl<K: Ord, V> CompactMap<K, V> {
 
     /// Puts `value` at `key` and returns the value it replaced. O(log len).
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
+        if let Self::Many(tree) = self {
+            return tree.0.insert(key, value);
+        }
         if let Some(present) = self.get_mut(&key) {
             return Some(std::mem::replace(present, value));
         }

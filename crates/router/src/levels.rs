@@ -31,6 +31,14 @@ pub(crate) fn fork<'left, 'right>(
     left: Levels<'left>,
     right: Levels<'right>,
 ) -> Fork<'left, 'right> {
+    // The lookup of a stored filter ends here, at a cost that does not depend on its number of levels.
+    if left == right {
+        return Fork {
+            common: left,
+            left: None,
+            right: None,
+        };
+    }
     let whole = left.unwrap_or_default();
     let mut fork = Fork {
         common: None,
