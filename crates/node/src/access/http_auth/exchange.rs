@@ -156,11 +156,16 @@ impl Response {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// Returns whether the content type is `application/json`.
-    pub(super) fn is_json(&self) -> bool {
+    /// Returns the content type in lowercase, without its parameters.
+    fn media_type(&self) -> String {
         let content_type = self.header("content-type").unwrap_or_default();
         let media_type = content_type.split(';').next().unwrap_or_default();
-        media_type.trim().eq_ignore_ascii_case("application/json")
+        media_type.trim().to_ascii_lowercase()
+    }
+
+    /// Returns whether the content type is `application/json`.
+    pub(super) fn is_json(&self) -> bool {
+        self.media_type() == "application/json"
     }
 
     /// Returns whether the service announced JSON, and closed the connection instead of sending any. The HTTP
@@ -168,7 +173,9 @@ impl Response {
     pub(super) fn is_interrupted(&self) -> bool {
         let is_framed =
             self.header("content-length").is_some() || self.header("transfer-encoding").is_some();
-        self.status != 204 && !is_framed && self.is_json() && self.body.trim_ascii().is_empty()
+        // This includes types such as `text/json` and `application/problem+json`.
+        let announces_json = self.media_type().ends_with("json");
+        self.status != 204 && !is_framed && announces_json && self.body.trim_ascii().is_empty()
     }
 
     /// Returns the body without surrounding whitespace.

@@ -411,6 +411,9 @@ fn a_response_that_ends_before_its_json_body_admits_no_client() {
     let json = ("content-type", "application/json");
     for format in [Generic, GoAuth(ResponseMode::Detect)] {
         assert!(!admits(format, 200, &[json]));
+        for other in ["Text/JSON; charset=utf-8", "application/problem+json"] {
+            assert!(!admits(format, 200, &[("content-type", other)]));
+        }
         assert!(admits(format, 200, &[json, ("content-length", "0")]));
         assert!(admits(
             format,
