@@ -78,6 +78,28 @@ async fn a_bridge_drops_a_message_on_which_a_3_1_1_broker_disconnects() {
 }
 
 #[tokio::test]
+async fn a_3_1_1_broker_with_a_small_window_gets_every_message() {
+    let name = "a_3_1_1_broker_with_a_small_window_gets_every_message";
+    let Some(mosquitto) = Mosquitto::start("max_inflight_messages 1") else {
+        return skip(name, NO_MOSQUITTO);
+    };
+    let there = mosquitto.port.address();
+    let mut outside = client(there, "subscriber").await;
+    outside.subscribe("up", Qos::AtLeastOnce).await;
+    let local = bridged(name, there, &["up out 2"], "version = \"3.1.1\"").await;
+    wait_state(&local, "connected").await;
+    let mut source = client(local.mqtt(1), "source").await;
+    let payloads = Vec::from_iter((1..=60).map(|number| number.to_string()));
+    let levels = [Qos::ExactlyOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
+    for (payload, qos) in payloads.iter().zip(levels.into_iter().cycle()) {
+        Sent::new("up", payload.as_str(), qos)
+            .publish(&mut source, 1)
+            .await;
+    }
+    assert_eq!(texts(&take_up_to(&mut outside, "60").await), payloads);
+}
+
+#[tokio::test]
 async fn one_3_1_1_connection_carries_both_directions_without_an_echo() {
     let name = "one_3_1_1_connection_carries_both_directions_without_an_echo";
     let Some(mosquitto) = Mosquitto::start("") else {

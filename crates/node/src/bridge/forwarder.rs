@@ -105,6 +105,7 @@ impl Forwarder {
             marks,
             target,
             queue: Queue::new(target.window, target.rate_max)
+                .assuming_window(target.version != ProtocolVersion::V5)
                 .dropping_unclear(target.drops_unclear),
             terminated: BTreeSet::new(),
             downgraded: BTreeSet::new(),

@@ -11,6 +11,8 @@
 //!
 //! Invariants:
 //! - The unacknowledged messages at the target never exceed its window.
+//! - A target that cannot state its window gets no other message with a packet ID during a QoS 2
+//!   handshake, because Mosquitto acknowledges the messages beyond its window but discards them.
 //! - A resent message never leaves an outdated retained value at the target. At QoS 1, the newest
 //!   value is not acknowledged before the older ones, so the source resends it after them. At QoS 2
 //!   the target would ignore that duplicate, so the newest value is sent only after the older ones.
@@ -104,6 +106,10 @@ pub(super) struct Queue {
     superseded: Superseded,
     /// Messages whose handshake with the target is not complete.
     in_flight: BTreeSet<PacketId>,
+    /// The QoS of the last message that joined `in_flight`.
+    last_qos: Option<Qos>,
+    /// Whether `window` is only an assumption, because the target cannot state its own.
+    is_window_assumed: bool,
     /// Limits `unacknowledged` after a pause, and grows with each message that is accepted after it.
     congestion_window: usize,
     paused_until: Option<Instant>,
@@ -175,6 +181,14 @@ impl Queue {
     pub(super) fn dropping_unclear(self, drops_unclear: bool) -> Self {
         Self {
             drops_unclear,
+            ..self
+        }
+    }
+
+    /// Sets whether the window is only an assumption.
+    pub(super) fn assuming_window(self, is_window_assumed: bool) -> Self {
+        Self {
+            is_window_assumed,
             ..self
         }
     }
@@ -325,17 +339,28 @@ impl Queue {
         if self.resumes_at(now).is_some() {
             return None;
         }
-        let has_capacity = self.in_flight.len() < self.suspicion.window().unwrap_or(self.window)
-            && self.unacknowledged.len() < self.congestion_window;
-        let needs_capacity = |it: &QueuedMessage| {
-            it.publish.packet_id.is_some() || self.suspicion.window().is_some()
-        };
         let index = self.next_due(now)?;
-        if !has_capacity && needs_capacity(self.waiting.get(index)?) {
+        let next = &self.waiting.get(index)?.publish;
+        let needs_capacity = next.packet_id.is_some() || self.suspicion.window().is_some();
+        let has_capacity = self.in_flight.len() < self.window_for(next.qos)
+            && self.unacknowledged.len() < self.congestion_window;
+        if needs_capacity && !has_capacity {
             return None;
         }
         let entry = self.remove(index)?;
         Some(self.send(entry, now))
+    }
+
+    /// Returns how many handshakes may be open once a message of this QoS is sent.
+    fn window_for(&self, qos: Qos) -> usize {
+        if let Some(window) = self.suspicion.window() {
+            return window;
+        }
+        let involves_qos_2 = qos == Qos::ExactlyOnce || self.last_qos == Some(Qos::ExactlyOnce);
+        if self.is_window_assumed && involves_qos_2 {
+            return 1;
+        }
+        self.window
     }
 
     fn next_due(&self, now: Instant) -> Option<usize> {
@@ -403,6 +428,7 @@ impl Queue {
         };
         let publish = entry.publish.clone();
         self.in_flight.insert(packet_id);
+        self.last_qos = Some(publish.qos);
         self.superseded.add(&entry);
         self.unacknowledged.push_back(entry);
         publish

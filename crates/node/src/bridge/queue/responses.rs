@@ -13,6 +13,7 @@ impl Queue {
     /// Records a PUBREL. Its PUBLISH may have been forwarded on an earlier connection.
     pub(in crate::bridge) fn on_released(&mut self, packet_id: PacketId) {
         self.in_flight.insert(packet_id);
+        self.last_qos = Some(Qos::ExactlyOnce);
     }
 
     /// Records the end of a handshake.

@@ -393,3 +393,25 @@ fn a_limited_number_of_waiting_qos_2_values_is_overtaken() {
     }
     assert_eq!((rounds[0], rounds.len()), (OVERTAKEN_MAX + 1, 5));
 }
+
+#[test]
+fn a_qos_2_handshake_runs_alone_if_the_window_is_assumed() {
+    use Qos::{AtLeastOnce as One, ExactlyOnce as Two};
+    let (now, mut queue) = (Instant::now(), queue().assuming_window(true));
+    for (id, qos) in (1..).zip([One, One, Two, Two, One, One]) {
+        queue.push(publish("t", Some(id), qos), now);
+    }
+    let resumed = PacketId::new(9).unwrap();
+    queue.on_released(resumed);
+    assert_eq!(queue.pop(now), None);
+    queue.on_completed(resumed);
+    for expected in [&[1, 2][..], &[3], &[4], &[5, 6]] {
+        let sent = Vec::from_iter(std::iter::from_fn(|| queue.pop(now)?.packet_id));
+        assert_eq!(Vec::from_iter(sent.iter().map(|id| id.get())), expected);
+        for id in sent {
+            queue.on_accepted(id, Packet::Puback(Ack::success(id)), now);
+            assert_eq!(queue.pop(now), None);
+            queue.on_completed(id);
+        }
+    }
+}
