@@ -322,11 +322,14 @@ async fn a_session_ends_after_its_interval_when_its_node_or_its_leader_is_killed
     back_away.extend(back.into_iter().map(died));
     let comes_back = since + BACK_AFTER;
     let_pass(comes_back.saturating_duration_since(Instant::now())).await;
-    let mut resumed = Vec::new();
-    for Left { options, since } in back_away {
+    let returning = back_away.into_iter().map(async |Left { options, since }| {
         let client = connect(&cluster, near, &options.clone().session_expiry_s(600)).await;
+        (client, options, since.elapsed())
+    });
+    let mut resumed = Vec::new();
+    for (client, options, absence) in futures::future::join_all(returning).await {
         // A slow machine may come too late.
-        if since.elapsed() < EXPIRY {
+        if absence < EXPIRY {
             assert!(client.session_present(), "{}: too early", options.client_id);
             resumed.push((client, options.client_id));
         }
