@@ -146,8 +146,11 @@ async fn flood(cluster: &Cluster, node: NodeId, number: u16, until: Instant) -> 
     let mut task = JoinSet::new();
     task.spawn(async move {
         let payload = Bytes::from(vec![b'x'; LARGE]);
+        // The long variant writes more than the node may keep, however slow the machine is.
+        let bytes_min = if scale() >= 10 { GROWTH_MAX } else { 0 };
+        let share = bytes_min / u64::from(PUBLISHERS) / u64::try_from(LARGE).expect("it fits");
         let mut sent = 0;
-        while Instant::now() < until {
+        while Instant::now() < until || sent <= share {
             let publish = Publish {
                 retain: true,
                 ..message(&topic, Qos::AtLeastOnce, 1, payload.clone())
