@@ -438,9 +438,7 @@ async fn disk_use_shrinks_after_a_backlog_is_drained() {
     let full = states.clone();
     let mut client = Client::connect_any(&[cluster.mqtt(3)], &options, cluster.history()).await;
     drain(&mut client, "drained").await;
-    // A node pauses for ten times as long as its last compaction took, which a busy machine prolongs.
-    let timeout = 3 * IN_TIME;
-    let took = wait_until("the space of the queue comes back", timeout, async || {
+    let took = wait_until("the space of the queue comes back", IN_TIME, async || {
         states = state_mib(&cluster).await;
         states.iter().all(|mib| *mib < 8.0)
     })
