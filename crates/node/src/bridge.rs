@@ -12,6 +12,7 @@
 mod client;
 mod echoes;
 mod error;
+mod forgotten;
 mod forwarder;
 mod invalid;
 mod legs;
@@ -37,6 +38,7 @@ use tokio::time::{sleep, timeout};
 
 use self::echoes::{AssumedEchoes, Echoes};
 use self::error::BridgeError;
+use self::forgotten::OpenHandshakes;
 use self::forwarder::{Forwarder, Mapping};
 use self::legs::{Inbound, Leg, Outbound};
 use self::poison::Suspicion;
@@ -237,7 +239,7 @@ impl BridgeTask {
         };
         let mut relay = Relay::new(&self.broker, remote, self.bridge.response_timeout);
         if let Some(task) = incoming {
-            if task.has_unreleased_ids() {
+            if !task.unreleased_ids().is_empty() {
                 relay.remote.link.verify_session().await?;
             }
             relay.inbound = Some(task.open_inbound(&relay.remote, &record, attempts).await?);
@@ -341,6 +343,7 @@ impl BridgeTask {
             leg: Leg::new(self, local, forwarder, attempts.incoming.clone()),
             subscriber,
             echoes: Echoes::new(marks),
+            open_handshakes: OpenHandshakes::new(self.unreleased_ids(), Instant::now()),
             is_postponed: self.lacks_echoes(record) && connack.session_present,
         })
     }

@@ -94,6 +94,55 @@ async fn a_new_message_under_an_unreleased_packet_id_is_no_duplicate() {
 }
 
 #[tokio::test]
+async fn a_remote_broker_may_reuse_the_packet_id_of_a_handshake_that_it_has_forgotten() {
+    let name = "a_remote_broker_may_reuse_the_packet_id_of_a_handshake_that_it_has_forgotten";
+    let (site, listener) = start(name, "t in 2").await;
+    let mut inside = client(site.mqtt(1), "inside").await;
+    inside.subscribe("t", Qos::ExactlyOnce).await;
+    let before = vec![(1, "expired", false), (2, "resent", false)];
+    let after = vec![
+        (2, "resent", true),
+        (3, "new", false),
+        (1, "reused", false),
+        (4, "last", false),
+    ];
+    for messages in [before, after] {
+        let mut remote = Remote::accept(&listener, true).await;
+        for (packet_id, payload, dup) in messages {
+            let message = Sent::new("t", payload, Qos::ExactlyOnce);
+            remote.send(&message.packet(packet_id, dup)).await;
+            remote.wait_for(PacketType::Pubrec).await;
+        }
+    }
+    let received = texts(&take_up_to(&mut inside, "last").await);
+    assert_eq!(received, ["expired", "resent", "new", "reused", "last"]);
+}
+
+#[tokio::test]
+async fn an_unfinished_message_of_a_removed_topic_is_released_at_the_remote_broker() {
+    let name = "an_unfinished_message_of_a_removed_topic_is_released_at_the_remote_broker";
+    let (mut site, listener) = start(name, "removed out 2").await;
+    let mut first = Remote::accept(&listener, false).await;
+    wait_state(&site, "connected").await;
+    let mut source = client(site.mqtt(1), "source").await;
+    Sent::new("removed", "x", Qos::ExactlyOnce)
+        .publish(&mut source, 1)
+        .await;
+    let Packet::Publish(sent) = first.wait_for(PacketType::Publish).await else {
+        unreachable!()
+    };
+    site.kill_all();
+    site.reconfigure(1, |text| text.replace("removed out 2", "other out 2"));
+    site.restart(1);
+    let mut second = Remote::accept(&listener, true).await;
+    let released = second.wait_for(PacketType::Pubrel).await;
+    assert_eq!(
+        released,
+        Packet::Pubrel(Ack::success(sent.packet_id.unwrap()))
+    );
+}
+
+#[tokio::test]
 async fn a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_packet_ids() {
     let name = "a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_packet_ids";
     let (mut site, listener) = start(name, "t out 2").await;

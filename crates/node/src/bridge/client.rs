@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, copy
 use tokio::time::timeout;
 
 use super::error::BridgeError;
+use super::forgotten::RESEND_TIMEOUT;
 use super::forwarder::TargetLimits;
 use super::invalid;
 use super::requests::Requests;
@@ -28,8 +29,6 @@ const WINDOW: u16 = 1_000;
 const BRIDGE_BIT: u8 = 0x80;
 /// The timeout for sending CONNECT and receiving CONNACK.
 const CONNACK_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a broker may take to resend its unfinished messages.
-const RESEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// With this many bytes buffered for either broker, the bridge stops reading from the source.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The number of messages in flight to an MQTT 3.1.1 broker, which cannot report its limit. This is
@@ -237,6 +236,14 @@ impl Link {
     /// The connection fails, or the broker does not respond in time.
     pub(super) async fn release_all(&mut self) -> Result<(), BridgeError> {
         let packet_ids: Vec<PacketId> = (1..=u16::MAX).filter_map(PacketId::new).collect();
+        self.release(&packet_ids).await
+    }
+
+    /// Sends PUBREL for each packet identifier, and waits for the responses.
+    ///
+    /// # Errors
+    /// The connection fails, or the broker does not respond in time.
+    pub(super) async fn release(&mut self, packet_ids: &[PacketId]) -> Result<(), BridgeError> {
         for packet_ids in packet_ids.chunks(WINDOW.into()) {
             for packet_id in packet_ids {
                 self.outgoing
@@ -247,7 +254,8 @@ impl Link {
                 let mut pending = packet_ids.len();
                 while pending > 0 {
                     let packet = self.incoming.read().await?;
-                    if matches!(packet, Packet::Pubcomp(_)) {
+                    if matches!(&packet, Packet::Pubcomp(ack) if packet_ids.contains(&ack.packet_id))
+                    {
                         pending -= 1;
                     } else {
                         self.incoming.postponed.push_back(packet);

@@ -7,6 +7,9 @@
 //!
 //! Invariants:
 //! - A forwarded message is not acknowledged to the source before the target has acknowledged it.
+//! - A repeated QoS 2 message is released at the target, even if the bridge drops it. Otherwise, the
+//!   target could ignore the next message with that packet identifier. A rejection needs no PUBREL,
+//!   because it frees the identifier [MQTT-4.3.3-9].
 //! - A message never loops back to its source, because it carries the mark of the bridge.
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -88,6 +91,8 @@ pub(super) struct Forwarder {
     queue: Queue,
     /// QoS 2 messages that the target does not hold. The bridge completes their handshake itself.
     terminated: BTreeSet<PacketId>,
+    /// Dropped QoS 2 messages that the target may hold. Their PUBCOMP does not count as forwarded.
+    abandoned: BTreeSet<PacketId>,
     /// QoS 2 messages forwarded at QoS 1. The target's PUBACK becomes a PUBREC to the source.
     downgraded: BTreeSet<PacketId>,
     /// The number of messages forwarded and, above QoS 0, acknowledged, since it was last taken.
@@ -108,6 +113,7 @@ impl Forwarder {
                 .assuming_window(target.version != ProtocolVersion::V5)
                 .dropping_unclear(target.drops_unclear),
             terminated: BTreeSet::new(),
+            abandoned: BTreeSet::new(),
             downgraded: BTreeSet::new(),
             forwarded: 0,
             completed: 0,
@@ -281,8 +287,10 @@ impl Forwarder {
 
     fn complete(&mut self, packet_id: PacketId) {
         self.queue.on_completed(packet_id);
-        for count in [&mut self.completed, &mut self.forwarded, &mut self.advanced] {
-            *count = count.saturating_add(1);
+        self.completed = self.completed.saturating_add(1);
+        self.advanced = self.advanced.saturating_add(1);
+        if !self.abandoned.remove(&packet_id) {
+            self.forwarded = self.forwarded.saturating_add(1);
         }
     }
 
@@ -388,7 +396,7 @@ impl Forwarder {
     }
 
     fn discard(&mut self, publish: &Publish, cause: DropCause) -> Vec<Output> {
-        let mut outputs = self.terminate(publish);
+        let mut outputs = self.abandon(publish);
         outputs.extend(
             publish
                 .topic
@@ -398,7 +406,21 @@ impl Forwarder {
         outputs
     }
 
-    /// Acknowledges a message to the source without waiting for the target.
+    /// Acknowledges a message that is not forwarded now, but may have been on an earlier connection.
+    pub(super) fn abandon(&mut self, publish: &Publish) -> Vec<Output> {
+        let may_be_held = publish.dup && publish.qos.min(self.target.max_qos) == Qos::ExactlyOnce;
+        match publish.packet_id {
+            // If the first copy was dropped on this connection, the target has never seen the message.
+            Some(packet_id) if may_be_held && !self.terminated.contains(&packet_id) => {
+                self.abandoned.insert(packet_id);
+                self.queue.on_released(packet_id);
+                vec![Output::ToSource(Packet::Pubrec(Ack::success(packet_id)))]
+            }
+            _ => self.terminate(publish),
+        }
+    }
+
+    /// Acknowledges a message for which the target expects no PUBREL.
     pub(super) fn terminate(&mut self, publish: &Publish) -> Vec<Output> {
         let Some(packet_id) = publish.packet_id else {
             return Vec::new();

@@ -8,6 +8,7 @@ use super::BridgeTask;
 use super::client::Link;
 use super::echoes::{AssumedEchoes, Echoes};
 use super::error::BridgeError;
+use super::forgotten::OpenHandshakes;
 use super::forwarder::{Forwarder, Output};
 use super::record::Record;
 use super::retained::Resend;
@@ -30,6 +31,7 @@ pub(super) struct Inbound<'a> {
     pub(super) leg: Leg<'a>,
     pub(super) subscriber: Subscriber,
     pub(super) echoes: Echoes,
+    pub(super) open_handshakes: OpenHandshakes,
     /// Whether SUBSCRIBE waits for the outgoing backlog. It makes the remote broker repeat its retained
     /// messages, which would otherwise replace the newer ones in that backlog.
     pub(super) is_postponed: bool,
@@ -145,6 +147,8 @@ impl Inbound<'_> {
         packet: Packet,
         remote: &mut Link,
     ) -> Result<(), BridgeError> {
+        let forgotten = self.open_handshakes.on_packet(&packet, Instant::now());
+        self.leg.local.release(&forgotten).await?;
         let forwarder = &mut self.leg.forwarder;
         let outputs = match packet {
             Packet::Suback(suback) => {
@@ -156,7 +160,7 @@ impl Inbound<'_> {
                 return self.subscribe(remote).await;
             }
             Packet::Publish(publish) if self.subscriber.is_extra_copy(&publish) => {
-                forwarder.terminate(&publish)
+                forwarder.abandon(&publish)
             }
             packet => forwarder.on_source_packet(packet, Instant::now())?,
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{
-    ClientId, Connect, Packet, ProtocolVersion, RetainHandling, Subscribe, Subscription,
+    ClientId, Connect, Packet, PacketId, ProtocolVersion, RetainHandling, Subscribe, Subscription,
     SubscriptionOptions, TopicFilter, Unsubscribe, Utf8,
 };
 use raft_store::SessionView;
@@ -217,10 +217,13 @@ impl BridgeTask {
             .any(|it| it.as_str() == RESTORED_SESSION_FILTER)
     }
 
-    /// Returns whether the session has accepted QoS 2 messages whose PUBREL has not arrived.
-    pub(super) fn has_unreleased_ids(&self) -> bool {
-        let stored = self.session().and_then(|it| it.stored);
-        stored.is_some_and(|it| it.awaiting_pubrel > 0)
+    /// Returns the packet IDs of the accepted QoS 2 messages whose PUBREL has not arrived.
+    pub(super) fn unreleased_ids(&self) -> Vec<PacketId> {
+        let cluster = &self.broker.cluster;
+        let shard = cluster.shards.shard(cluster.shard_of(&self.client_id));
+        let found =
+            shard.and_then(|shard| shard.with_machine(|it| it.unreleased_ids_of(&self.client_id)));
+        found.unwrap_or_default()
     }
 
     fn has_queue(&self) -> bool {

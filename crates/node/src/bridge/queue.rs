@@ -13,6 +13,7 @@
 //! - The unacknowledged messages at the target never exceed its window.
 //! - A target that cannot state its window gets no other message with a packet ID during a QoS 2
 //!   handshake, because Mosquitto acknowledges the messages beyond its window but discards them.
+//!   A control message can still overtake a handshake that an earlier connection left open.
 //! - A resent message never leaves an outdated retained value at the target. At QoS 1, the newest
 //!   value is not acknowledged before the older ones, so the source resends it after them. At QoS 2
 //!   the target would ignore that duplicate, so the newest value is sent only after the older ones.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::Bound;
 
-use codec::{ClientId, TopicFilter, Utf8};
+use codec::{ClientId, PacketId, TopicFilter, Utf8};
 use session::{Delivery, DeliveryRecord, Session, Subscription};
 
 use super::{Machine, SessionRecord};
@@ -116,6 +116,13 @@ impl Machine {
                 .map(|(filter, subscription)| (filter.detached(), subscription.clone()))
                 .collect(),
         )
+    }
+
+    /// Returns the packet IDs for which a session awaits a PUBREL, or `None` if the session is not
+    /// hosted here.
+    #[must_use]
+    pub fn unreleased_ids_of(&self, client_id: &ClientId) -> Option<Vec<PacketId>> {
+        Some(self.session(client_id)?.awaiting_pubrel().collect())
     }
 
     /// Returns up to `max` deliveries of a session in order, starting at position `from`: in-flight

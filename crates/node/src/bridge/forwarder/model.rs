@@ -28,6 +28,16 @@ enum Step {
     Failover,
 }
 
+/// Completes a QoS 2 handshake whose PUBLISH has been sent.
+const HANDSHAKE: [Step; 6] = [
+    Step::TargetReads(None),
+    Step::TargetResponds,
+    Step::SourceReads,
+    Step::TargetReads(None),
+    Step::TargetResponds,
+    Step::SourceReads,
+];
+
 struct World {
     now: Instant,
     window: usize,
@@ -189,6 +199,7 @@ fn check(window: usize, qos: [Qos; 2], messages: &[(usize, bool)], steps: &[Step
         world.step(*step);
     }
     assert_eq!(world.unfinished, BTreeMap::new());
+    assert_eq!(world.unreleased, BTreeSet::new());
     assert!(world.forwarder.queue().is_empty());
     let copies = |it: &Publish| {
         let accepted = world.accepted.iter();
@@ -222,6 +233,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         6 => refusal().prop_map(|it| vec![Step::TargetReads(it), Step::TargetResponds]),
         4 => (0..40_u64).prop_map(|it| vec![Step::Wait(Duration::from_secs(it))]),
         2 => (1..4_usize).prop_map(|it| vec![Step::Close; it]),
+        2 => Just(HANDSHAKE.to_vec()),
+        1 => Just(vec![Step::TargetReads(None), Step::Close]),
         1 => Just(vec![Step::Failover]),
     ];
     prop::collection::vec(run, 0..60).prop_map(|it| it.concat())
@@ -249,4 +262,15 @@ fn the_newest_qos_2_value_does_not_test_the_target_ahead_of_an_older_one() {
         &[Step::TargetReads(None), Step::Failover],
     ];
     check(2, [Qos::ExactlyOnce; 2], &[(0, true); 2], &steps.concat());
+}
+
+#[test]
+fn a_dropped_suspect_that_the_target_holds_is_released() {
+    let steps = [
+        [Step::Publish; 2].as_slice(),
+        &[Step::Close; 3],
+        &HANDSHAKE,
+        &[Step::TargetReads(None), Step::Close],
+    ];
+    check(2, [Qos::ExactlyOnce; 2], &[(0, false); 2], &steps.concat());
 }

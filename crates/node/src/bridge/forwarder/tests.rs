@@ -376,3 +376,56 @@ fn an_invalid_message_is_acknowledged_and_counted() {
         "{outputs:?}"
     );
 }
+
+#[test]
+fn a_dropped_repetition_is_released_before_the_next_message_uses_the_window() {
+    let too_large = format!("local/a/{}", "x".repeat(500));
+    for topic in ["local/unmapped", &too_large] {
+        let (mut forwarder, now) = (forwarder(1), Instant::now());
+        forwarder.target.packet_bytes_max = Some(500);
+        let mut receive = |packet| forwarder.on_source_packet(packet, now).unwrap();
+        let ack = || Ack::success(id(1));
+        let outputs = receive(Packet::Publish(Publish {
+            dup: true,
+            ..publish(topic, Some(1), Qos::ExactlyOnce)
+        }));
+        assert_eq!(outputs[0], Output::ToSource(Packet::Pubrec(ack())));
+        let next = publish("local/a", Some(2), Qos::ExactlyOnce);
+        assert_eq!(receive(Packet::Publish(next)), []);
+        assert_eq!(
+            receive(Packet::Pubrel(ack())),
+            [Output::ToTarget(Packet::Pubrel(ack()))]
+        );
+
+        let outputs = forwarder
+            .on_target_packet(Packet::Pubcomp(ack()), now)
+            .unwrap();
+        assert_eq!(outputs[0], Output::ToSource(Packet::Pubcomp(ack())));
+        assert_eq!(sent(&outputs)[0].packet_id, Some(id(2)));
+        assert_eq!((forwarder.forwarded, forwarder.completed), (0, 1));
+    }
+}
+
+#[test]
+fn a_dropped_repetition_that_the_target_cannot_hold_occupies_no_window() {
+    for (max_qos, dup_flags) in [
+        (Qos::AtLeastOnce, vec![true]),
+        (Qos::ExactlyOnce, vec![false, true]),
+    ] {
+        let (mut forwarder, now) = (forwarder(1), Instant::now());
+        forwarder.target.max_qos = max_qos;
+        for dup in dup_flags {
+            let message = Publish {
+                dup,
+                ..publish("local/unmapped", Some(1), Qos::ExactlyOnce)
+            };
+            forwarder
+                .on_source_packet(Packet::Publish(message), now)
+                .unwrap();
+        }
+        let ack = || Ack::success(id(1));
+        let outputs = forwarder.on_source_packet(Packet::Pubrel(ack()), now);
+        assert_eq!(outputs.unwrap(), [Output::ToSource(Packet::Pubcomp(ack()))]);
+        assert!(forwarder.queue.is_empty());
+    }
+}

@@ -10,7 +10,8 @@ use super::{
 use crate::bridge::retry::{self, Retryability};
 
 impl Queue {
-    /// Records a PUBREL. Its PUBLISH may have been forwarded on an earlier connection.
+    /// Records that a PUBREL is on its way, which occupies the window until the PUBCOMP. The PUBLISH may
+    /// have been forwarded on an earlier connection.
     pub(in crate::bridge) fn on_released(&mut self, packet_id: PacketId) {
         self.in_flight.insert(packet_id);
         self.last_qos = Some(Qos::ExactlyOnce);
