@@ -140,6 +140,7 @@ async fn an_unfinished_message_of_a_removed_topic_is_released_at_the_remote_brok
         released,
         Packet::Pubrel(Ack::success(sent.packet_id.unwrap()))
     );
+    assert_eq!(wait_state(&site, "connected").await[0]["dropped"], 1);
 }
 
 #[tokio::test]

@@ -3,8 +3,8 @@
 //! Mosquitto sends no PUBREL for an unfinished message that expires during an outage. The local session
 //! would keep the packet ID, and take the next message with that ID for a duplicate.
 //!
-//! A broker resends its unfinished messages before it sends new ones. The DUP flag alone does not show
-//! where the new ones begin, because some brokers resend without the flag.
+//! A broker is expected to resend its unfinished messages before it sends new ones. The DUP flag alone
+//! does not show where the new ones begin, because some brokers resend without the flag.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -19,7 +19,9 @@ pub(super) const RESEND_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct OpenHandshakes {
     packet_ids: BTreeSet<PacketId>,
     connected_at: Instant,
-    /// Whether a QoS 2 message has arrived without DUP, under an ID that was free.
+    /// The ID of the last packet, if that was a QoS 2 message without DUP, and the ID was free.
+    candidate: Option<PacketId>,
+    /// Whether the forwarder has queued such a message.
     has_new_message: bool,
 }
 
@@ -28,6 +30,7 @@ impl OpenHandshakes {
         Self {
             packet_ids: BTreeSet::from_iter(packet_ids),
             connected_at,
+            candidate: None,
             has_new_message: false,
         }
     }
@@ -52,11 +55,19 @@ impl OpenHandshakes {
         }
         if publish.qos == Qos::ExactlyOnce {
             self.packet_ids.remove(&packet_id);
-            if !publish.dup && !is_open {
-                self.has_new_message = true;
+            if !publish.dup && !is_open && !self.has_new_message {
+                self.candidate = Some(packet_id);
             }
         }
         Vec::new()
+    }
+
+    /// Records what the forwarder did with the last packet. A message that is not forwarded, such as an
+    /// echo, has a free ID even if the message is resent.
+    pub(super) fn on_handled(&mut self, is_queued: impl FnOnce(PacketId) -> bool) {
+        if self.candidate.take().is_some_and(is_queued) {
+            self.has_new_message = true;
+        }
     }
 }
 
@@ -66,6 +77,8 @@ mod tests {
 
     use super::*;
     use crate::bridge::forwarder::tests::publish;
+
+    const ECHO_ID: u16 = 100;
 
     fn message(packet_id: u16, dup: bool) -> Packet {
         Packet::Publish(Publish {
@@ -81,6 +94,7 @@ mod tests {
         let mut released = Vec::new();
         for (seconds, packet) in packets {
             released.extend(open.on_packet(packet, start + Duration::from_secs(*seconds)));
+            open.on_handled(|it| it.get() != ECHO_ID);
         }
         released.iter().map(|it| it.get()).collect()
     }
@@ -115,6 +129,7 @@ mod tests {
         assert!(released(&slow).is_empty());
         let without_dup = [
             (0, at_least_once),
+            (0, message(ECHO_ID, false)),
             (0, message(1, false)),
             (0, message(2, false)),
         ];

@@ -164,6 +164,8 @@ impl Inbound<'_> {
             }
             packet => forwarder.on_source_packet(packet, Instant::now())?,
         };
+        self.open_handshakes
+            .on_handled(|id| forwarder.queue().has(id));
         self.execute(outputs, remote)
     }
 
