@@ -80,7 +80,8 @@ async fn the_backlog_of_an_ended_session_moves_at_the_pace_of_a_clean_member() {
 
 /// One member stays connected and acknowledges nothing, on the node of the other or on its own.
 async fn stall(name: &'static str, is_persistent: bool, node: u16) {
-    let limits = "[mqtt]\nshared_ack_timeout = \"25s\"";
+    // The member must stay connected, however long the other messages take.
+    let limits = "[mqtt]\nshared_ack_timeout = \"1h\"";
     let cluster = Cluster::start(
         name,
         ClusterOptions {
@@ -93,7 +94,7 @@ async fn stall(name: &'static str, is_persistent: bool, node: u16) {
         ask(cluster.admin(1), &["groups", "declare", GROUP]).await;
     }
     let stalled = session(is_persistent, "stalled", V5).receive_maximum(10);
-    let _stalled = member(&cluster, node, &stalled, "jobs").await;
+    let stalled = member(&cluster, node, &stalled, "jobs").await;
     let healthy = good_member(
         &cluster,
         &[3],
@@ -117,8 +118,38 @@ async fn stall(name: &'static str, is_persistent: bool, node: u16) {
         shown["members"][0]["state"] == "stalled" && shown["messages"] == 10,
         "{shown}"
     );
+    drop(stalled);
     wait_for_distinct(&[&healthy], 5_000).await;
     assert_eq!(received(&[&healthy]).len(), 5_000);
+}
+
+#[tokio::test]
+async fn the_messages_of_a_stalled_member_move_after_the_timeout() {
+    let name = "the_messages_of_a_stalled_member_move_after_the_timeout";
+    let run = async |is_persistent| {
+        let limits = "[mqtt]\nshared_ack_timeout = \"15s\"";
+        let cluster = Cluster::start(
+            name,
+            ClusterOptions {
+                limits,
+                ..sharded()
+            },
+        )
+        .await;
+        ask(cluster.admin(1), &["groups", "declare", GROUP]).await;
+        let stalled = session(is_persistent, "stalled", V5).receive_maximum(10);
+        let mut stalled = member(&cluster, 2, &stalled, "jobs").await;
+        publish(&cluster, Qos::AtLeastOnce, &large(50, 10)).await;
+        stalled
+            .recv_until("a job", |it| matches!(it, codec::Packet::Publish(_)))
+            .await;
+        let healthy = session(is_persistent, "healthy", V5);
+        let healthy = good_member(&cluster, &[3], healthy, "jobs").await;
+        wait_for_distinct(&[&healthy], 50).await;
+        assert_eq!(received(&[&healthy]).len(), 50);
+    };
+    run(false).await;
+    run(true).await;
 }
 
 #[tokio::test]
