@@ -138,9 +138,16 @@ def build(options: argparse.Namespace, targets: list[test_targets.Target]) -> di
 
 
 def needs_idle_machine(target: test_targets.Target, name: str) -> bool:
-    """Whether the test's module sets `ClusterOptions::alone`, which only works within one process."""
+    """Whether the test's module sets `ClusterOptions::alone`, which only works within one process.
+
+    A whole table of scenarios also runs alone. Its checkers limit pauses, and the other long variants
+    would take the CPU from its clusters for seconds at a time.
+    """
     source = target.sources.joinpath(*name.split("::")[:-1]).with_suffix(".rs")
-    return source.exists() and "alone: true" in source.read_text()
+    if not source.exists():
+        return False
+    text = source.read_text()
+    return "alone: true" in text or (SCALE > 1 and "cases::run(" in text)
 
 
 def list_tests(command: list[str]) -> list[str]:
