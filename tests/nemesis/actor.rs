@@ -63,6 +63,8 @@ pub(crate) struct Actor {
     messages: u64,
     /// Clean Start was sent and not answered: it is sent until it is.
     starting_clean: bool,
+    /// The connection has an MQTT 3.1.1 clean session, which ends with the connection.
+    has_clean_session: bool,
     /// When it was last connected.
     connected_at: Instant,
     idle: Arc<AtomicBool>,
@@ -105,6 +107,7 @@ impl Actor {
             connections: 0,
             messages: 0,
             starting_clean: false,
+            has_clean_session: false,
             connected_at: Instant::now(),
             idle,
         }
@@ -189,6 +192,8 @@ impl Actor {
         let end = match timeout(CONNACK_WITHIN, wire.recv()).await {
             Ok(Ok(packet)) => match &*packet {
                 Packet::Connack(connack) if connack.reason_code == ReasonCode::Success => {
+                    self.has_clean_session =
+                        self.starting_clean && self.profile.version != ProtocolVersion::V5;
                     self.starting_clean = false;
                     return Some((wire, (**connack).clone()));
                 }
@@ -260,6 +265,11 @@ impl Actor {
         let leave = self.serve(&mut wire, &habits).await;
         self.connected_at = Instant::now();
         self.half.disconnected();
+        // The state of a clean session must not be reused (MQTT-3.1.2-6). Waiting for Session
+        // Present 0 is not enough, because the CONNACK that reports the new session can be lost.
+        if self.has_clean_session {
+            self.half.forget();
+        }
         match leave {
             Leave::Ended(end) => wire.end(end),
             Leave::Drop => wire.end(End::Dropped),
