@@ -31,7 +31,7 @@
 //!
 //! `counting.rs` measures how much was checked. `story.rs` builds connections, sessions and
 //! messages from the records, and `subscription.rs` computes the subscriptions that a session may
-//! or must have had at a given time.
+//! or must have had at a given time. `grace.rs` computes when a group may take back a session's jobs.
 //!
 //! [`access`] is a separate checker, for histories in which users and ACL rules change.
 
@@ -39,6 +39,7 @@ pub mod access;
 mod copies;
 mod counting;
 mod drain;
+mod grace;
 #[cfg(test)]
 mod histories;
 mod loss;

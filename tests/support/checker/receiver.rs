@@ -3,16 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
-use std::time::Duration;
 
 use codec::{Ack, Packet, PacketId, Publish, Qos};
 
 use super::Story;
+use super::grace::OpenJobs;
 use super::story::{Connection, Session};
 use super::verdict::{Rule, Verdict};
-
-/// The default `mqtt.shared_grace`, less a second by which a client may read a packet late.
-const SHARED_GRACE: Duration = Duration::from_secs(4);
 
 /// One message that a client handed on to its application: its first reception.
 #[derive(Debug)]
@@ -23,6 +20,8 @@ pub(super) struct Delivery<'a> {
     /// `None`: nobody published this payload, or it is empty.
     pub(super) message: Option<usize>,
     pub(super) publish: &'a Publish,
+    /// Whether this copy may have returned to its group, which can then send it to any member.
+    pub(super) may_have_returned: bool,
 }
 
 /// How far the client is with one packet id. It can't know whether its last packet arrived.
@@ -44,6 +43,8 @@ struct InFlight<'a> {
     progress: Progress,
     /// Counts first receptions in this session.
     position: usize,
+    /// The index of its first reception in `Receiver::deliveries`.
+    delivery: usize,
     record: usize,
     /// The connection that last brought the PUBLISH.
     connection: usize,
@@ -58,6 +59,7 @@ struct Receiver<'a, 'v> {
     pubrecs_sent: usize,
     /// The place of each PUBREC among all that were sent.
     pubrecs: BTreeMap<PacketId, usize>,
+    open_jobs: OpenJobs,
     deliveries: Vec<Delivery<'a>>,
     verdict: &'v mut Verdict,
 }
@@ -91,6 +93,7 @@ pub(super) fn check<'a>(story: &Story<'a>, verdict: &mut Verdict) -> Vec<Deliver
             positions: 0,
             pubrecs_sent: 0,
             pubrecs: BTreeMap::new(),
+            open_jobs: OpenJobs::default(),
             deliveries: Vec::new(),
             verdict,
         };
@@ -107,11 +110,11 @@ impl<'a> Receiver<'a, '_> {
         for number in &session.connections {
             let connection = &self.story.connections[*number];
             let resumed = connection.connack.map(|(record, _)| self.story.at(record));
-            if resumed
-                .zip(last_served)
-                .is_some_and(|(now, last)| now >= last + SHARED_GRACE)
+            let slack = self.story.settings.slack;
+            if let Some((last_served, now)) = last_served.zip(resumed)
+                && self.open_jobs.on_resumed(last_served, now, slack)
             {
-                self.release_shared(session);
+                self.release_shared();
             }
             let mut here = OnConnection {
                 number: *number,
@@ -125,7 +128,7 @@ impl<'a> Receiver<'a, '_> {
             };
             for record in &connection.packets {
                 if let Some(packet) = self.story.sent(*record) {
-                    self.on_sent(&mut here, packet);
+                    self.on_sent(&mut here, *record, packet);
                 }
                 let received = self.story.received(*record);
                 last_served = received.map(|_| self.story.at(*record)).or(last_served);
@@ -140,22 +143,16 @@ impl<'a> Receiver<'a, '_> {
 
     /// After the grace period, a shared QoS 1 message may go to another member (section 4.8.2), so it
     /// may be sent again or not, like one whose PUBACK was lost.
-    fn release_shared(&mut self, session: &Session<'_>) {
-        for one in self.ids.values_mut() {
-            let Some(message) = self.story.message_of(&one.publish.payload) else {
-                continue;
-            };
-            let topic = self.story.messages[message].topic;
-            let mut filters = session.filters.values();
-            if one.publish.qos == Qos::AtLeastOnce
-                && filters.any(|filter| filter.is_shared() && filter.matches(topic))
-            {
+    fn release_shared(&mut self) {
+        for (id, one) in &mut self.ids {
+            if one.publish.qos == Qos::AtLeastOnce && self.open_jobs.contains(*id) {
                 one.progress = Progress::Completed;
+                self.deliveries[one.delivery].may_have_returned = true;
             }
         }
     }
 
-    fn on_sent(&mut self, here: &mut OnConnection, packet: &Packet) {
+    fn on_sent(&mut self, here: &mut OnConnection, record: usize, packet: &Packet) {
         let (id, progress) = match packet {
             Packet::Puback(ack) | Packet::Pubcomp(ack) => (ack.packet_id, Progress::Completed),
             Packet::Pubrec(ack) => {
@@ -165,6 +162,8 @@ impl<'a> Receiver<'a, '_> {
             }
             _ => return,
         };
+        self.open_jobs
+            .on_acknowledged(id, here.number, self.story.at(record));
         if progress == Progress::Completed {
             here.open.remove(&id);
         }
@@ -182,6 +181,14 @@ impl<'a> Receiver<'a, '_> {
         } else if here.first_new.is_none() {
             here.first_new = Some(record);
             self.check_all_sent_again(here, record);
+            self.open_jobs.on_resends_ended(here.number);
+        }
+        if !self.is_job(publish) {
+            self.open_jobs.forget(id);
+        } else if publish.dup {
+            self.open_jobs.on_resent(id, here.number);
+        } else {
+            self.open_jobs.on_sent(id, here.number);
         }
         let is_same = |one: &InFlight<'_>| is_same(one.publish, publish);
         match self.ids.get(&id) {
@@ -300,6 +307,7 @@ impl<'a> Receiver<'a, '_> {
             return;
         };
         one.connection = here.number;
+        self.deliveries[one.delivery].may_have_returned = false;
         if one.progress == Progress::Completed {
             one.progress = Progress::Received;
         }
@@ -319,6 +327,7 @@ impl<'a> Receiver<'a, '_> {
             publish,
             progress: Progress::Received,
             position: self.positions,
+            delivery: self.deliveries.len(),
             record,
             connection: here.number,
         };
@@ -368,7 +377,18 @@ impl<'a> Receiver<'a, '_> {
             record,
             message: self.story.message_of(&publish.payload),
             publish,
+            may_have_returned: false,
         });
+    }
+
+    /// Whether a shared subscription of the session may have brought a message.
+    fn is_job(&self, publish: &Publish) -> bool {
+        let Some(message) = self.story.message_of(&publish.payload) else {
+            return false;
+        };
+        let topic = self.story.messages[message].topic;
+        let mut filters = self.story.sessions[self.session].filters.values();
+        filters.any(|filter| filter.is_shared() && filter.matches(topic))
     }
 
     fn text(&self, publish: &Publish, what: &str) -> String {

@@ -184,3 +184,70 @@ fn who_acknowledged_long_before_the_loss_keeps_the_message() {
     let to = "b< PUBLISH t q1 \"two\" id=1\nb> PUBACK id=1\n";
     broken(SHARED, from, to, Rule::Shared);
 }
+
+/// A persistent member is offline twice, each time for less than the grace period. Because the member
+/// keeps "one" throughout, the group takes both jobs back, and sends them as new messages.
+const OFFLINE_TWICE: &str = r#"
+a> CONNECT expiry=100s
+a< CONNACK
+a> SUBSCRIBE $share/g/t q1 id=1
+a< SUBACK id=1 q1
+p> CONNECT clean
+p< CONNACK
+p> PUBLISH t q1 "one" id=1
+p< PUBACK id=1
+a< PUBLISH t q1 "one" id=1
+a! drop
+time! wait 3s
+a> CONNECT expiry=100s
+a< CONNACK present
+a< PUBLISH t q1 "one" id=1 dup
+p> PUBLISH t q1 "two" id=1
+p< PUBACK id=1
+a< PUBLISH t q1 "two" id=2
+a! drop
+time! wait 2s
+a> CONNECT expiry=100s
+a< CONNACK present
+a< PUBLISH t q1 "one" id=3
+a> PUBACK id=3
+a< PUBLISH t q1 "two" id=4
+a> PUBACK id=4
+"#;
+const FIRST_COPY: &str = "a< PUBLISH t q1 \"one\" id=1\n";
+const SECOND_COPY: &str = "a< PUBLISH t q1 \"one\" id=1 dup\n";
+
+#[test]
+fn the_grace_period_runs_from_the_first_disconnect_with_a_job() {
+    broken(OFFLINE_TWICE, "wait 3s", "wait 1s", Rule::Resend);
+    // The member did not read the job on the first connection.
+    let unread = OFFLINE_TWICE.replacen(FIRST_COPY, "", 1);
+    broken(&unread, "wait 3s", "wait 1s", Rule::Resend);
+}
+
+#[test]
+fn a_job_that_is_certainly_finished_starts_no_grace_period() {
+    let only_two = super::without(
+        OFFLINE_TWICE,
+        &["a< PUBLISH t q1 \"one\" id=3\na> PUBACK id=3\n"],
+    );
+    // The acknowledgement may have been lost with the second connection.
+    let acknowledged = format!("{SECOND_COPY}a> PUBACK id=1\n");
+    let uncertain = only_two.replacen(SECOND_COPY, &acknowledged, 1);
+    let long_before = format!("{acknowledged}time! wait 20s\n");
+    broken(&uncertain, &acknowledged, &long_before, Rule::Resend);
+    // The broker did not resend the job, so the acknowledgement has arrived.
+    let acknowledged_first = format!("{FIRST_COPY}a> PUBACK id=1\n");
+    let resent = uncertain.replacen(FIRST_COPY, &acknowledged_first, 1);
+    broken(&resent, &acknowledged, "", Rule::Resend);
+}
+
+#[test]
+fn a_job_comes_again_only_if_the_group_has_taken_it_back() {
+    let new = "a< PUBLISH t q1 \"one\" id=3\n";
+    let resent_too = format!("{SECOND_COPY}a> PUBACK id=1\n{new}");
+    broken(OFFLINE_TWICE, new, &resent_too, Rule::Repetition);
+    let last = "a> PUBACK id=4\n";
+    let third_copy = format!("{last}a< PUBLISH t q1 \"two\" id=5\na> PUBACK id=5\n");
+    broken(OFFLINE_TWICE, last, &third_copy, Rule::Repetition);
+}
