@@ -116,18 +116,29 @@ impl Receiver {
     /// # Panics
     /// When it is not, within `limit`.
     pub async fn wait_for(&self, payload: &str, limit: Duration) {
-        wait_until(
-            &format!("{} gets {payload}", self.name),
-            limit,
-            async || {
-                lock(&self.log)
-                    .messages
-                    .iter()
-                    .rev()
-                    .any(|message| message.payload == payload)
-            },
-        )
-        .await;
+        let what = format!("{} gets {payload}", self.name);
+        wait_until(&what, limit, async || self.has_received(payload)).await;
+    }
+
+    /// Waits for a message that is behind a backlog of any length.
+    ///
+    /// # Panics
+    /// When no message at all is delivered for `pause_max`.
+    pub async fn wait_behind_backlog(&self, payload: &str, pause_max: Duration) {
+        let what = format!("{} gets another message before {payload}", self.name);
+        let count = || lock(&self.log).messages.len();
+        loop {
+            let before = count();
+            if self.has_received(payload) {
+                return;
+            }
+            wait_until(&what, pause_max, async || count() > before).await;
+        }
+    }
+
+    fn has_received(&self, payload: &str) -> bool {
+        let log = lock(&self.log);
+        log.messages.iter().rev().any(|it| it.payload == payload)
     }
 
     /// The port of the node of its newest connection.

@@ -178,12 +178,12 @@ impl Load {
                 .push(Receiver::start(options, cluster.mqtt_from(1), &[], cluster.history()).await);
         }
         for receiver in &receivers {
-            receiver.wait_for("end", IN_TIME).await;
+            receiver.wait_behind_backlog("end", IN_TIME).await;
             for (name, qos, log) in &logs {
                 // What a PUBREC promised may be on its way still.
                 if *qos == Qos::ExactlyOnce {
                     receiver
-                        .wait_for(&format!("{name}/{}", log.begun - 1), IN_TIME)
+                        .wait_behind_backlog(&format!("{name}/{}", log.begun - 1), IN_TIME)
                         .await;
                 }
                 check(receiver, name, *qos, log);
