@@ -18,7 +18,9 @@ use crate::harness::scene::{all_of, options};
 
 const MIB: u64 = 1 << 20;
 const LIMIT_BYTES: u64 = 512 * MIB;
-const LIMITS: &str = "connect_rate = 0\nqueue_max_messages = 2000\nqueue_overflow = \"reject\"";
+/// Long client IDs let thousands of sessions fill a node.
+const LIMITS: &str = "connect_rate = 0\nqueue_max_messages = 2000\nqueue_overflow = \"reject\"\n\
+    [mqtt]\nmax_client_id_length = 4000";
 /// Messages per queue before memory is exhausted.
 const EARLY_MESSAGES: usize = 1_000;
 const QUEUES: usize = 12;
