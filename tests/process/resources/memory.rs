@@ -442,6 +442,7 @@ async fn a_peer_that_stops_reading_costs_a_bounded_amount_of_memory() {
 async fn memory_comes_back_after_a_storm_of_subscriptions() {
     let name = "memory_comes_back_after_a_storm_of_subscriptions";
     let cluster = Cluster::start(name, options()).await;
+    let empty = cluster.resident_bytes(1);
     let mut peaks = Vec::new();
     for round in 0..3 {
         let mut clients = Vec::new();
@@ -467,8 +468,11 @@ async fn memory_comes_back_after_a_storm_of_subscriptions() {
             peaks[round] / MIB
         ));
     }
-    // The first round has the process grow to its working size.
-    assert!(peaks[2] < peaks[1] + 16 * MIB, "{peaks:?}");
+    // The first round has the process grow to its working size. Later peaks vary with the pages
+    // that the allocator has yet to return, and so with the size of the storm.
+    let storm = peaks[0].saturating_sub(empty);
+    let variation = (storm / 3).max(16 * MIB);
+    assert!(peaks[2] < peaks[1] + variation, "{empty}, then {peaks:?}");
 }
 
 /// Long queues of offline sessions, and many sessions, fit into the memory of a node.
