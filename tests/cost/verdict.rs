@@ -154,6 +154,8 @@ fn memory_allowed(input: &Input) -> f64 {
     let charged = FIXED_BYTES
         + traffic.min(TRAFFIC_MEMORY_MAX)
         + COPIES_MAX * input.name_bytes()
+        // The payload of a retained message is on disk, but the index has one copy of its topic.
+        + input.retained_topic_bytes
         + 48.0 * KIB * input.clients
         + 6.0 * KIB * input.subscriptions
         + 2.0 * KIB * input.records;
@@ -284,6 +286,24 @@ mod tests {
         };
         let run = Run { input, cost };
         assert_eq!(rules(&violations(&run, &run, 1)), [Rule::Memory]);
+    }
+
+    #[test]
+    fn a_node_may_keep_one_copy_of_each_retained_topic() {
+        let judge = |memory_bytes| {
+            let input = Input {
+                retained_topic_bytes: 200.0 * MIB,
+                ..Input::default()
+            };
+            let cost = Cost {
+                memory_bytes,
+                ..Cost::default()
+            };
+            let run = Run { input, cost };
+            rules(&violations(&run, &run, 1))
+        };
+        assert_eq!(judge(200.0 * MIB), []);
+        assert_eq!(judge(400.0 * MIB), [Rule::Memory]);
     }
 
     #[test]

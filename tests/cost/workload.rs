@@ -111,6 +111,8 @@ pub(crate) struct Input {
     pub(crate) message_parts: f64,
     pub(crate) sent_bytes: f64,
     pub(crate) delivered_bytes: f64,
+    /// The part of `sent_bytes` that consists of the topics of retained messages.
+    pub(crate) retained_topic_bytes: f64,
     /// The size of one message, which is not a total.
     pub(crate) message_bytes: f64,
 }
@@ -223,6 +225,7 @@ impl Workload {
                 + size(D::DeclaredGroups) * filter
                 + size(D::AclFilters) * 16.0,
             delivered_bytes: (live + replayed) * message_bytes,
+            retained_topic_bytes: size(D::RetainedTopics) * topic,
             message_bytes,
         }
     }
