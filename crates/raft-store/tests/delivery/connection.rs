@@ -41,6 +41,8 @@ pub(crate) struct Connection {
     recorded: Vec<Acknowledgement>,
     /// The PUBLISH packets that take quota, and whether each is at QoS 2.
     unacknowledged: BTreeMap<PacketId, bool>,
+    /// The messages of earlier connections that the client has acknowledged before their resend.
+    acknowledged_early: BTreeSet<PacketId>,
 }
 
 /// The facts of one pass, and what it adds to the world.
@@ -174,6 +176,7 @@ impl Connection {
             is_resumed: false,
             recorded: Vec::new(),
             unacknowledged: BTreeMap::new(),
+            acknowledged_early: BTreeSet::new(),
         }
     }
 
@@ -263,6 +266,7 @@ impl Connection {
             }
             self.apply(Input::Acknowledged(acknowledgement), world);
             if !was_sent && ends != Some(&true) && self.recorded.len() > recorded {
+                self.acknowledged_early.insert(id);
                 world
                     .events
                     .push("acknowledged before its resend".to_owned());
@@ -316,6 +320,10 @@ impl Connection {
         assert!(
             is_dup || !delivery.body.is_expired(world.now),
             "expired: {message:?}"
+        );
+        assert!(
+            !is_dup || packet_id.is_none_or(|id| !self.acknowledged_early.contains(&id)),
+            "resent after its acknowledgement: {message:?}"
         );
         let is_qos2 = delivery.qos == codec::Qos::ExactlyOnce;
         self.unacknowledged
