@@ -67,6 +67,14 @@ fn long_group_names_do_not_inflate_the_metrics() {
     run_fixed(101, "GroupNameLength 32500, DeclaredGroups 625");
 }
 
+#[test]
+fn clients_that_read_retained_messages_together_delay_no_other_client() {
+    run_fixed(
+        535_040_702,
+        "Clients 10, RetainedTopics 10000, TopicLevels 64",
+    );
+}
+
 fn run_fixed(seed: u64, sizes: &str) {
     let drawn = draw::workload(seed).to_string();
     assert_eq!(drawn, sizes, "the seed has changed its meaning");

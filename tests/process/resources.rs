@@ -2,6 +2,7 @@
 
 mod backpressure;
 mod broadcasts;
+mod busy_clients;
 mod cgroup;
 mod charges;
 mod fan_out;

@@ -54,6 +54,7 @@ mod topic_aliases;
 mod wire;
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use codec::{Packet, ReasonCode, Timestamp};
@@ -82,7 +83,7 @@ use crate::connection::topic_aliases::{Aliases, InboundAliases, OutboundAliases}
 use crate::connection::wire::Wire;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mailbox::Mailbox;
-use crate::delivery::turn::Turn;
+use crate::delivery::turn::Allowance;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::Tally;
@@ -105,6 +106,10 @@ pub(crate) struct Connection {
     mailbox: Arc<Mailbox>,
     inbox: Inbox,
     gate: Gate,
+    /// The time left for the client's packets.
+    input_allowance: Allowance,
+    /// The time left for retained messages.
+    read_allowance: Allowance,
     /// The session, either in its shard or in local memory.
     session_store: SessionStore,
     /// The memory of a transient session's queue that the session does not count.
@@ -159,6 +164,8 @@ impl Connection {
                 rates: ClientRates::new(&broker.cluster.limits(), arrived),
                 ..Gate::default()
             },
+            input_allowance: Allowance::new(),
+            read_allowance: Allowance::new(),
             aliases: Aliases {
                 inbound: InboundAliases::default(),
                 outbound: OutboundAliases::new(client.topic_alias_maximum.min(topic_alias_max)),
@@ -307,13 +314,19 @@ impl Connection {
     }
 
     fn take_packets(&mut self) -> Result<(), End> {
-        (self.gate.is_packet_incomplete, self.gate.must_yield) = (false, false);
-        let turn = Turn::start();
+        (self.gate.is_packet_incomplete, self.gate.awaits_turn) = (false, false);
+        let mut step_started = Instant::now();
         loop {
             if self.packets_blocked().is_some() {
                 return Ok(());
             }
             if self.mailbox.is_closing() || self.is_packet_early() {
+                return Ok(());
+            }
+            if !self.wire.input.is_empty() && !self.has_turn_for_input() {
+                self.gate.awaits_turn = true;
+                // The client may reconnect as soon as it has sent these packets.
+                self.hold_ticket();
                 return Ok(());
             }
             self.refresh_policy()?;
@@ -328,11 +341,17 @@ impl Connection {
                     None => return Err(End::malformed(&error, self.client.version)),
                 },
             }
-            if !self.wire.input.is_empty() && turn.has_ended() {
-                self.gate.must_yield = true;
-                return Ok(());
-            }
+            let now = Instant::now();
+            self.input_allowance.spend(now - step_started);
+            step_started = now;
         }
+    }
+
+    /// Returns whether the next packet may be processed. If not, its turn wakes the connection.
+    fn has_turn_for_input(&mut self) -> bool {
+        let waker = || Waker::from(Arc::clone(&self.mailbox));
+        let queue = &self.broker.resources.busy_connections;
+        self.input_allowance.admits(queue, waker)
     }
 
     fn on_packet(&mut self, packet: Packet) -> Result<(), End> {

@@ -16,10 +16,15 @@ use tokio::task::JoinSet;
 use crate::cluster::Cluster;
 use crate::config::LimitsConfig;
 use crate::delivery::pressure::Pressure;
+use crate::delivery::turn::TurnQueue;
 use crate::resources::disk::Disk;
 use crate::resources::overload::Overload;
 use crate::resources::progress::Stalls;
 use crate::resources::responsiveness::Responsiveness;
+
+/// The busy connections that continue at a time, per worker thread. With two, a thread that has finished
+/// one turn finds the next connection ready.
+const TURNS_PER_WORKER: usize = 2;
 
 /// What this node has measured of its resources.
 #[derive(Debug)]
@@ -27,6 +32,8 @@ pub(crate) struct Resources {
     cluster: Arc<Cluster>,
     /// Slow subscribers, and the memory that all connections share.
     pub(crate) pressure: Arc<Pressure>,
+    /// The connections that have more input or retained messages than they may process at once.
+    pub(crate) busy_connections: Arc<TurnQueue>,
     /// The memory pressure of this node, and the CONNECT packets that wait.
     pub(crate) overload: Overload,
     /// Set while an outbox of this node's replicas exceeds its size limit.
@@ -43,9 +50,11 @@ impl Resources {
     pub(crate) fn new(cluster: &Arc<Cluster>) -> Self {
         let config = &cluster.config;
         let buffers_max = usize::try_from(config.limits.buffers_max_bytes).unwrap_or(usize::MAX);
+        let turns = TURNS_PER_WORKER * config.node.worker_threads();
         Self {
             cluster: Arc::clone(cluster),
             pressure: Pressure::new(buffers_max),
+            busy_connections: Arc::new(TurnQueue::new(turns)),
             overload: Overload::new(&config.limits, config.mqtt.connect_timeout),
             outbox_full: watch::Sender::new(false),
             responsiveness: Responsiveness::default(),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use codec::{
     Ack, Decoder, MessageProperties, Packet, PacketId, ProtocolVersion, Publish, Qos, ReasonCode,
     Subscribe, Subscription, SubscriptionOptions, TopicFilter, TopicName,
@@ -110,6 +110,21 @@ impl Bulk {
                 Ok(_) => {}
             }
         }
+    }
+
+    /// Discards the next bytes without decoding them, which is faster than a broker can send.
+    pub(crate) async fn skip(&mut self, mut bytes: usize) {
+        while self.input.len() < bytes {
+            bytes -= self.input.len();
+            self.input.clear();
+            self.input.reserve(65_536);
+            let read = timeout(IN_TIME, self.reader.read_buf(&mut self.input)).await;
+            assert!(
+                read.expect("something comes in time").unwrap() > 0,
+                "closed"
+            );
+        }
+        self.input.advance(bytes);
     }
 
     /// Sends DISCONNECT, and waits until the broker has closed the connection.

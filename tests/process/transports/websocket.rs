@@ -27,6 +27,11 @@ pub(crate) async fn carried(
     carried_with(stream, "").await
 }
 
+/// Upgrades a connection, and leaves the frames to the caller.
+pub(crate) async fn upgraded<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> S {
+    Frames::open(stream).await.0
+}
+
 /// [`carried`] with further header lines in the upgrade request.
 pub(super) async fn carried_with(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,

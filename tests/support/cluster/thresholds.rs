@@ -12,7 +12,7 @@ use crate::scale::Random;
 use crate::wait::let_pass;
 
 /// The values that each threshold is drawn from.
-const CHOICES: [(&str, &[u64]); 9] = [
+const CHOICES: [(&str, &[u64]); 10] = [
     ("broadcast_recipients", &[1, 2, 3]),
     ("turn_recipients", &[1, 2, 64]),
     ("pass_messages", &[1, 2, 32]),
@@ -23,6 +23,8 @@ const CHOICES: [(&str, &[u64]); 9] = [
     ("replay_page_messages", &[1, 2, 64]),
     ("held_messages", &[1, 2, 4_096]),
     ("lookahead_acks", &[1, 2]),
+    // With the lower value, a connection waits for a turn after each packet.
+    ("turn_micros", &[1, 10_000]),
 ];
 /// The thresholds that a run must reach to be conclusive.
 const REQUIRED: [&str; 3] = ["broadcast_recipients", "publisher_work", "fan_out_bytes"];

@@ -42,7 +42,8 @@ pub(crate) enum Threshold {
     LookaheadBytes,
     /// Output buffer at which a connection stops processing mail and packets.
     OutputBytes,
-    /// Microseconds for which a connection or a peer stream processes input before other tasks run.
+    /// Microseconds for which a peer stream processes input before other tasks run. The turns of
+    /// connections are fractions of it.
     TurnMicros,
     /// Outbox size above which publishers wait.
     OutboxBytes,

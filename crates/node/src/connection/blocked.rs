@@ -38,8 +38,8 @@ pub(super) struct Gate {
     pub(super) ticket: Option<Ticket>,
     /// Whether the last pass over the input stopped at an incomplete packet.
     pub(super) is_packet_incomplete: bool,
-    /// Whether the last pass over the input stopped because its turn had ended.
-    pub(super) must_yield: bool,
+    /// Whether the last pass over the input stopped because the next packet waits for a turn.
+    pub(super) awaits_turn: bool,
     /// Whether a search of the input has found that the client is disconnecting.
     pub(super) is_disconnecting: bool,
 }
@@ -165,9 +165,9 @@ impl Connection {
                             | Blocked::Lease
                     )
                 ),
-            reads: wants_input && !is_limited && !self.wire.has_ended && !self.gate.must_yield,
+            reads: wants_input && !is_limited && !self.wire.has_ended && !self.gate.awaits_turn,
             has_work: match (waiting, limited) {
-                _ if self.gate.must_yield => true,
+                _ if self.gate.awaits_turn => false,
                 (Some(_), _) | (None, Some(Blocked::Rate(_))) => false,
                 (None, _) => !self.gate.is_packet_incomplete && !self.mailbox.is_closing(),
             },
@@ -275,7 +275,7 @@ impl Connection {
     }
 
     /// Makes later CONNECTs of this client wait. Returns `false` if a takeover has already begun.
-    fn hold_ticket(&mut self) -> bool {
+    pub(super) fn hold_ticket(&mut self) -> bool {
         if self.gate.ticket.is_none() && !self.mailbox.is_closing() {
             self.gate.ticket = Ticket::take_if_free(&self.local, &self.client.client_id);
         }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::connection::Connection;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
+use crate::delivery::turn::Allowance;
 use crate::membership::drain::{Drain, Stage};
 use crate::metrics::causes::CloseCause;
 
@@ -74,6 +75,7 @@ impl Connection {
         self.drain_state = self.drain_state.at(self.arrived);
         if self.drain_state == DrainState::Over {
             self.wire.read_available();
+            self.input_allowance = Allowance::for_last_turn();
         }
     }
 

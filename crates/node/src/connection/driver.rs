@@ -1,15 +1,18 @@
 //! Runs a connection: after each pass, it waits on its socket, its mailbox and one timer.
 //!
-//! Changes of the lease, the drain, the policy and the wall clock arrive through the mailbox. Only a
-//! connection that waits for a full queue or a former will also waits on something that others share.
+//! Changes of the lease, the drain, the policy and the wall clock arrive through the mailbox, and so do
+//! turns. Only a connection that waits for a full queue or a former will also waits on something that
+//! others share.
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::broker::Broker;
 use crate::connection::blocked::{BlockedGauge, Gate, Reading};
@@ -24,11 +27,17 @@ use crate::delivery::mailbox::with_deferred_wakeups;
 /// How often a connection checks a condition that causes no wakeup.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// What has ended the wait between two passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wakeup {
+    Timer,
+    Other,
+}
+
 impl Connection {
     pub(super) async fn run(&mut self) -> End {
         let mut check_at = self.keep_alive_deadline();
-        let timer = sleep_until(check_at);
-        tokio::pin!(timer);
+        let mut timer = pin!(sleep_until(check_at));
         let (mut gauge, mut has_fired) = (BlockedGauge::default(), false);
         loop {
             let (held, expires_at) = match self.pass() {
@@ -43,51 +52,67 @@ impl Connection {
                 yield_now().await;
                 continue;
             }
-            if self.gate.must_yield {
-                yield_now().await;
-            }
             if self.wire.input.is_empty() {
                 // Release the backing buffer: it may be large, and the client may now go idle.
                 self.wire.input = BytesMut::new();
             }
             let reading = self.reading();
-            let can_continue = reading.has_work
-                || (held && (self.retained.wait() == ReadWait::Turn || self.can_process_mail()));
+            let can_continue = reading.has_work || (held && self.can_process_mail());
             gauge.set(reading.blocked);
             self.report_progress(reading.blocked);
-            let read_bytes_max = self.read_bytes_max().min(self.read_bytes_wanted(&reading));
             // A timer that fires too early costs less than resetting it in every pass.
             let wakeups = [self.next_wakeup(&reading, held), expires_at];
             let due = wakeups.into_iter().flatten().fold(check_at, Instant::min);
             if std::mem::take(&mut has_fired) || due < timer.deadline() {
                 timer.as_mut().reset(due);
             }
-            let has_output = self.wire.has_output();
-            let is_behind = !self.has_output_capacity() || self.has_unread_responses();
-            let Self {
-                broker,
-                local,
-                client,
-                gate,
-                wire,
-                mailbox,
-                ..
-            } = self;
-            tokio::select! {
-                written = wire.output.write(&mut wire.writer), if has_output => self.has_written(written, is_behind),
-                read = wire::read(&mut wire.reader, &mut wire.input, read_bytes_max), if reading.reads => self.has_read(read),
-                () = mailbox.wait(held) => {}
-                () = &mut timer => {
-                    has_fired = true;
-                    if let Err(end) = self.check_keep_alive(reading.blocked) {
-                        return end;
-                    }
-                    check_at = self.keep_alive_deadline();
+            let (wakeup, has_waited) = {
+                let event = pin!(self.next_event(&reading, held, can_continue, timer.as_mut()));
+                noting_wait(event).await
+            };
+            if has_waited && !can_continue {
+                self.input_allowance.renew();
+                self.read_allowance.renew();
+            }
+            if wakeup == Wakeup::Timer {
+                has_fired = true;
+                if let Err(end) = self.check_keep_alive(reading.blocked) {
+                    return end;
                 }
-                Some(()) = until_unblocked(reading.blocked, (broker, local), client, gate) => {}
-                () = yield_now(), if can_continue => {}
+                check_at = self.keep_alive_deadline();
             }
         }
+    }
+
+    /// Writes, reads or waits until the next pass is due.
+    async fn next_event(
+        &mut self,
+        reading: &Reading,
+        held: bool,
+        can_continue: bool,
+        timer: Pin<&mut Sleep>,
+    ) -> Wakeup {
+        let read_bytes_max = self.read_bytes_max().min(self.read_bytes_wanted(reading));
+        let has_output = self.wire.has_output();
+        let is_behind = !self.has_output_capacity() || self.has_unread_responses();
+        let Self {
+            broker,
+            local,
+            client,
+            gate,
+            wire,
+            mailbox,
+            ..
+        } = self;
+        tokio::select! {
+            written = wire.output.write(&mut wire.writer), if has_output => self.has_written(written, is_behind),
+            read = wire::read(&mut wire.reader, &mut wire.input, read_bytes_max), if reading.reads => self.has_read(read),
+            () = mailbox.wait(held) => {}
+            () = timer => return Wakeup::Timer,
+            Some(()) = until_unblocked(reading.blocked, (broker, local), client, gate) => {}
+            () = yield_now(), if can_continue => {}
+        }
+        Wakeup::Other
     }
 
     /// Does the pending work, unless the credentials have expired. Returns whether the node holds
@@ -123,6 +148,17 @@ impl Connection {
         ];
         wakeups.into_iter().flatten().min()
     }
+}
+
+/// Awaits a future, and also returns whether the task had to wait for it.
+async fn noting_wait<F: Future>(mut future: Pin<&mut F>) -> (F::Output, bool) {
+    let mut has_waited = false;
+    let noting = poll_fn(|context| {
+        let polled = future.as_mut().poll(context);
+        has_waited |= polled.is_pending();
+        polled
+    });
+    (noting.await, has_waited)
 }
 
 /// Waits until a full queue, a peer or a former will no longer blocks the next packet. Every other wait ends

@@ -37,7 +37,10 @@ impl Connection {
     /// responses has caused the wait itself.
     pub(super) fn is_delaying_input(&self, blocked: Option<Blocked>) -> bool {
         let has_input = !self.wire.input.is_empty() || self.has_unrouted_message();
-        has_input && blocked.is_some_and(|reason| reason != Blocked::Output)
+        match blocked {
+            Some(reason) => has_input && reason != Blocked::Output,
+            None => self.gate.awaits_turn,
+        }
     }
 
     /// Checks whether the keep alive has timed out. Delayed input counts as a sign of life.

@@ -19,6 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
+use std::task::Waker;
 
 use codec::TopicFilter;
 use raft_store::{Command, RetainedCopy, RetainedRest, ShardId, model::command};
@@ -30,7 +31,6 @@ use crate::connection::Connection;
 use crate::connection::client::Client;
 use crate::connection::end::End;
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::turn::Turn;
 use crate::delivery::waiter::CommandWaiter;
 
 mod filters;
@@ -43,8 +43,6 @@ pub(super) use filters::FilterRead;
 pub(super) use reads::{Barrier, ReadWait, RetainedReads};
 use reads::{EndedRead, LiveVersion, ReadPositions};
 
-/// Pages read before yielding to other tasks.
-const PAGES_PER_PASS_MAX: usize = 8;
 /// Number of recorded live versions at which those already in the local replicas are pruned.
 const LIVE_VERSIONS_MAX: usize = 1024;
 
@@ -190,35 +188,39 @@ impl Connection {
         }
     }
 
-    /// Continues the reads for one turn, as far as the client keeps up.
+    /// Continues the reads, as far as the client keeps up and their allowance lasts.
     pub(super) fn read_retained(&mut self) -> Result<(), End> {
         if self.retained.is_empty() {
             self.retained.set_wait(ReadWait::Cluster);
             return Ok(());
         }
-        let turn = Turn::start();
-        self.skip_filters_without_messages(turn);
-        let mut wait = None;
-        for _ in 0..PAGES_PER_PASS_MAX {
-            wait = self.continue_oldest_read(turn)?;
-            if wait.is_some() || turn.has_ended() {
-                break;
+        self.skip_filters_without_messages();
+        let wait = loop {
+            if let Some(wait) = self.continue_oldest_read()? {
+                break wait;
             }
-        }
-        match wait {
-            Some(wait) if !self.retained.is_searching() => {
-                self.save_positions();
-                self.retained.set_wait(wait);
-            }
-            Some(_) | None => self.retained.set_wait(ReadWait::Turn),
+        };
+        if wait == ReadWait::Turn || self.retained.is_searching() {
+            self.retained.set_wait(ReadWait::Turn);
+        } else {
+            self.save_positions();
+            self.retained.set_wait(wait);
         }
         Ok(())
     }
 
-    /// Finishes the filters of started reads that match nothing. Their turn may be far off, behind other
+    /// Returns whether the reads may take their next step. If not, their turn wakes the connection.
+    fn has_turn_for_reads(&mut self) -> bool {
+        let waker = || Waker::from(Arc::clone(&self.mailbox));
+        let queue = &self.broker.resources.busy_connections;
+        self.read_allowance.admits(queue, waker)
+    }
+
+    /// Finishes the filters of started reads that match nothing. Their pages may be far off, behind other
     /// reads or a backlog, and live messages need not wait for that.
-    fn skip_filters_without_messages(&mut self, turn: Turn) {
-        while self.retained.is_searching() {
+    fn skip_filters_without_messages(&mut self) {
+        while self.retained.is_searching() && self.has_turn_for_reads() {
+            let started = Instant::now();
             let shards = &self.broker.cluster.shards;
             let may_match = |filter: &TopicFilter| {
                 let mut shards = shards.iter();
@@ -227,15 +229,13 @@ impl Connection {
             if let Some(read) = self.retained.search(may_match) {
                 self.report_end(read);
             }
-            if turn.has_ended() {
-                return;
-            }
+            self.read_allowance.spend(started.elapsed());
         }
     }
 
     /// Ends the reads whose messages were all sent, or else sends the next page. Returns what the oldest
     /// read waits for instead.
-    fn continue_oldest_read(&mut self, turn: Turn) -> Result<Option<ReadWait>, End> {
+    fn continue_oldest_read(&mut self) -> Result<Option<ReadWait>, End> {
         let oldest = self.retained.next_read();
         let Some(oldest) = oldest.filter(|_| self.broker.cluster.liveness.lease.is_held()) else {
             return Ok(Some(ReadWait::Cluster));
@@ -247,7 +247,7 @@ impl Connection {
             return Ok(Some(ReadWait::Output));
         }
         if self.retained.filters_of(oldest).next().is_some() {
-            return self.send_next_page(turn);
+            return self.send_next_page();
         }
         while let Some(read) = self.retained.end_if_sent() {
             self.report_end(read);

@@ -14,9 +14,9 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
-use tokio::task::yield_now;
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::delivery::turn::TurnQueue;
 
 /// Granularity of a share, so that a busy connection rarely updates the shared counter.
 const SHARE_STEP: usize = 16 * 1024;
@@ -38,7 +38,7 @@ pub(crate) struct BufferBudget {
     /// The payloads that connections are writing, each under two keys.
     payloads: Mutex<HashMap<PayloadKey, Weak<SharedPayload>>>,
     /// Shared by the fan-out queue and the connections that write a slice of a payload.
-    turns: Semaphore,
+    turns: TurnQueue,
 }
 
 impl BufferBudget {
@@ -48,7 +48,7 @@ impl BufferBudget {
             max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
             payloads: Mutex::default(),
-            turns: Semaphore::new(CONCURRENT_TURNS_MAX),
+            turns: TurnQueue::new(CONCURRENT_TURNS_MAX),
         })
     }
 
@@ -124,9 +124,7 @@ impl BufferBudget {
     /// Waits until the caller may do its next piece of broadcast work. Turns are granted in order,
     /// so the fan-out queue cannot outrun the connections that write its messages. Cancel-safe.
     pub(crate) async fn turn(&self) {
-        // The semaphore is never closed.
-        let _permit = self.turns.acquire().await;
-        yield_now().await;
+        self.turns.wait().await;
     }
 
     fn add(&self, bytes: usize) {

@@ -5,6 +5,7 @@
 //! copies.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use codec::Qos;
 use raft_store::{QueueExtent, RetainedCopy};
@@ -139,7 +140,7 @@ struct DeferredCopy {
 
 impl Connection {
     /// Sends the next page. Returns what the reads wait for instead.
-    pub(super) fn send_next_page(&mut self, turn: Turn) -> Result<Option<ReadWait>, End> {
+    pub(super) fn send_next_page(&mut self) -> Result<Option<ReadWait>, End> {
         let queue = self.queue_extent();
         if !self.retained.round.admits_page(&queue) {
             return Ok(Some(ReadWait::Backlog));
@@ -150,8 +151,20 @@ impl Connection {
         if self.awaits_page_permit() {
             return Ok(Some(ReadWait::Permit));
         }
-        let mut page = Page::new(&queue);
-        let wait = self.fill(&mut page, &queue, turn)?;
+        // A page that has its permit has already had a turn, and must not keep the permit while it waits.
+        if self.retained.permit.is_none() && !self.has_turn_for_reads() {
+            return Ok(Some(ReadWait::Turn));
+        }
+        let started = Instant::now();
+        let wait = self.read_and_send_page(&queue)?;
+        self.read_allowance.spend(started.elapsed());
+        Ok(wait)
+    }
+
+    fn read_and_send_page(&mut self, queue: &QueueExtent) -> Result<Option<ReadWait>, End> {
+        let mut page = Page::new(queue);
+        // The rest of the allowance could leave the page almost empty, and each page may cost a commit.
+        let wait = self.fill(&mut page, queue, Turn::start_short())?;
         if page.parts.is_empty() {
             return Ok(wait);
         }

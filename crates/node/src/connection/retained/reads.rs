@@ -79,7 +79,7 @@ pub(crate) enum ReadWait {
     /// A shard or the lease; also if there is no read.
     #[default]
     Cluster,
-    /// Nothing: it has yielded to other tasks.
+    /// Its turn among the busy connections.
     Turn,
     /// Older versions of its topics that are being delivered, which must be polled.
     FanOut,
