@@ -19,6 +19,7 @@ use crate::label;
 use crate::place::Place;
 use testkit::lines::compare::{difference, expected_in};
 use testkit::lines::encode::Encoder;
+use testkit::lines::lag::Lag;
 
 /// Until an expected packet must be there.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -35,6 +36,7 @@ pub(crate) struct Driver<'a> {
     /// Line of the action that is carried out.
     line: usize,
     has_killed: bool,
+    lag: Lag,
     traces: crate::traces::Traces,
 }
 
@@ -46,6 +48,7 @@ impl<'a> Driver<'a> {
             actors: BTreeMap::new(),
             line: 0,
             has_killed: false,
+            lag: Lag::default(),
             traces: crate::traces::Traces::default(),
         }
     }
@@ -122,12 +125,17 @@ impl<'a> Driver<'a> {
             expected.entry(step.actor.clone()).or_default().push(step);
         }
         let version = self.setting.version;
-        let expected: BTreeMap<String, Vec<Step>> = expected
+        let mut expected: BTreeMap<String, Vec<Step>> = expected
             .into_iter()
             .map(|(actor, steps)| (actor, expected_in(version, &steps)))
             .collect();
+        self.lag.start(&turn.action.packet, Instant::now().into());
         self.act(turn, &expected).await?;
-        if self.collect(&expected).await {
+        let has_all = self.collect(&expected).await;
+        for step in expected.values_mut().flatten() {
+            step.packet = self.lag.adjust(&step.packet, Instant::now().into());
+        }
+        if has_all {
             if is_unacknowledged(turn.action) {
                 self.pass_barrier(&turn.action.actor).await?;
             }
@@ -172,7 +180,9 @@ impl<'a> Driver<'a> {
             ("broker", "wait") => {
                 let text = packet.positional(0).unwrap_or("");
                 let seconds = parse_seconds(text).ok_or("wait for how many seconds?")?;
-                let_pass(Duration::from_secs(u64::from(seconds))).await;
+                let wait = Duration::from_secs(u64::from(seconds));
+                let_pass(wait).await;
+                self.lag.exclude(wait);
                 Ok(())
             }
             ("broker", _) => Err(format!("{packet} is for sessions only")),

@@ -4,6 +4,7 @@
 pub mod compare;
 pub mod decode;
 pub mod encode;
+pub mod lag;
 pub mod prefix;
 pub mod wire;
 pub mod words;
