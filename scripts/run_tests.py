@@ -38,9 +38,9 @@ GENERATORS = {"make swarm", "make cost"}
 TEST_TIMEOUT_S = 600 * SCALE
 SUITE_TIMEOUT_S = 3 * TEST_TIMEOUT_S
 FAILURE_LINES_MAX = 400
-# The summary ends with the first panic messages of each failed test program.
-PANICS_MAX = 5
-PANIC_CHARACTERS_MAX = 400
+# The summary ends with the first reasons why each test program has failed.
+REASONS_MAX = 5
+REASON_CHARACTERS_MAX = 450
 
 
 @dataclasses.dataclass
@@ -76,6 +76,9 @@ class Result:
         >>> result.count("thread 'a' (7) panicked at a.rs:1:5:\nno leader\n", 101)
         >>> result.notes[-1]
         '  a.rs:1:5: no leader'
+        >>> result.count("a.txt, line 3\n  expected a< CLOSED\n  received nothing\n---- packets ----\n", 101)
+        >>> result.notes[-1]
+        '  a.txt, line 3 expected a< CLOSED received nothing'
         """
         output = re.sub(r"\x1b\[[0-9;]*m", "", output)
         totals = re.findall(r"^test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored", output, re.M)
@@ -98,8 +101,11 @@ class Result:
         self.skipped += skipped
         if failed:
             self.failure_output += output[max(output.find("\nfailures:\n"), 0) :].splitlines()
-            panics = re.findall(r"^thread .* panicked at (\S+)\n(.*)", output, re.M)
-            self.notes += [f"  {place} {message[:PANIC_CHARACTERS_MAX]}" for place, message in panics[:PANICS_MAX]]
+            panics = re.findall(r"^thread .* panicked at (\S+\n.*)", output, re.M)
+            # A conformance script fails without a panic.
+            differences = re.findall(r"^(\S+\.txt, .*?)^---- packets ----", output, re.M | re.S)
+            for reason in (panics + differences)[:REASONS_MAX]:
+                self.notes.append("  " + " ".join(reason.split())[:REASON_CHARACTERS_MAX])
 
 
 def cargo_test(options: argparse.Namespace) -> list[str]:
