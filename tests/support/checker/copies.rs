@@ -16,12 +16,12 @@ pub(super) fn check(story: &Story<'_>, deliveries: &[Delivery<'_>], verdict: &mu
 
 /// QoS 2 once [MQTT-4.3.3-10]; QoS 1 as often as the publisher sent it; wills once. What is
 /// delivered with QoS 0 comes once per connection. A re-sent PUBLISH that the client knows is no
-/// delivery and does not count, and neither does a copy that may have returned to its group.
+/// delivery and does not count, and neither does a copy that its group took back and lent again.
 fn repetition(story: &Story<'_>, deliveries: &[Delivery<'_>], verdict: &mut Verdict) {
     let mut copies: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for delivery in deliveries {
         if let Some(message) = delivery.message
-            && !delivery.may_have_returned
+            && !delivery.is_lent_again
         {
             let key = (delivery.session, message, unacknowledged(delivery));
             copies.entry(key).or_default().push(delivery.record);

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use codec::PacketId;
 
+use super::Story;
+
 /// The default `mqtt.shared_grace`, less a second by which a client may read a packet late.
 const SHARED_GRACE: Duration = Duration::from_secs(4);
 
@@ -62,6 +64,11 @@ impl OpenJobs {
         self.jobs.contains_key(&id)
     }
 
+    /// Returns whether the session has already resumed with a job that may still be open.
+    pub(super) fn has_resumed_job(&self) -> bool {
+        self.jobs.values().any(|job| job.grace_started.is_some())
+    }
+
     pub(super) fn on_acknowledged(&mut self, id: PacketId, connection: usize, at: Duration) {
         if let Some(job) = self.jobs.get_mut(&id) {
             job.connection = connection;
@@ -94,4 +101,22 @@ impl OpenJobs {
         }
         now >= earliest + SHARED_GRACE
     }
+}
+
+/// Returns whether another session has ever subscribed to a group of this one.
+pub(super) fn has_other_member(story: &Story<'_>, session: usize) -> bool {
+    let filters = story.sessions[session].filters.values();
+    filters.filter(|it| it.is_shared()).any(|group| {
+        let sessions = story.sessions.iter();
+        let members = sessions.filter(|it| it.filters.contains_key(group.text.as_str()));
+        members.count() > 1
+    })
+}
+
+/// Returns whether the client's attempt before this connection got no CONNACK. Such an attempt may
+/// still have resumed the session.
+pub(super) fn follows_failed_attempt(story: &Story<'_>, connection: usize) -> bool {
+    let attempts = &story.clients[story.connections[connection].client];
+    let previous = attempts.iter().rfind(|it| **it < connection);
+    previous.is_some_and(|it| story.connections[*it].connack.is_none())
 }

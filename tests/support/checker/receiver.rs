@@ -1,13 +1,13 @@
 //! The handshakes of a receiving client, packet by packet: packet ids in use, retransmissions, and
 //! deliveries to the application.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 
 use codec::{Ack, Packet, PacketId, Publish, Qos};
 
 use super::Story;
-use super::grace::OpenJobs;
+use super::grace::{OpenJobs, follows_failed_attempt, has_other_member};
 use super::story::{Connection, Session};
 use super::verdict::{Rule, Verdict};
 
@@ -20,8 +20,8 @@ pub(super) struct Delivery<'a> {
     /// `None`: nobody published this payload, or it is empty.
     pub(super) message: Option<usize>,
     pub(super) publish: &'a Publish,
-    /// Whether this copy may have returned to its group, which can then send it to any member.
-    pub(super) may_have_returned: bool,
+    /// Whether this copy may have returned to its group, and the same session got another one afterward.
+    pub(super) is_lent_again: bool,
 }
 
 /// How far the client is with one packet id. It can't know whether its last packet arrived.
@@ -60,6 +60,8 @@ struct Receiver<'a, 'v> {
     /// The place of each PUBREC among all that were sent.
     pubrecs: BTreeMap<PacketId, usize>,
     open_jobs: OpenJobs,
+    /// The indexes in `deliveries` of the jobs that may have returned to their group, by message.
+    returned: BTreeMap<Option<usize>, BTreeSet<usize>>,
     deliveries: Vec<Delivery<'a>>,
     verdict: &'v mut Verdict,
 }
@@ -94,6 +96,7 @@ pub(super) fn check<'a>(story: &Story<'a>, verdict: &mut Verdict) -> Vec<Deliver
             pubrecs_sent: 0,
             pubrecs: BTreeMap::new(),
             open_jobs: OpenJobs::default(),
+            returned: BTreeMap::new(),
             deliveries: Vec::new(),
             verdict,
         };
@@ -111,8 +114,13 @@ impl<'a> Receiver<'a, '_> {
             let connection = &self.story.connections[*number];
             let resumed = connection.connack.map(|(record, _)| self.story.at(record));
             let slack = self.story.settings.slack;
+            // The only member of a group keeps its jobs until it has reconnected with one of them.
+            let may_lose_jobs = has_other_member(self.story, self.session)
+                || self.open_jobs.has_resumed_job()
+                || follows_failed_attempt(self.story, *number);
             if let Some((last_served, now)) = last_served.zip(resumed)
                 && self.open_jobs.on_resumed(last_served, now, slack)
+                && may_lose_jobs
             {
                 self.release_shared();
             }
@@ -147,7 +155,11 @@ impl<'a> Receiver<'a, '_> {
         for (id, one) in &mut self.ids {
             if one.publish.qos == Qos::AtLeastOnce && self.open_jobs.contains(*id) {
                 one.progress = Progress::Completed;
-                self.deliveries[one.delivery].may_have_returned = true;
+                let copy = &self.deliveries[one.delivery];
+                if !copy.is_lent_again {
+                    let returned = self.returned.entry(copy.message).or_default();
+                    returned.insert(one.delivery);
+                }
             }
         }
     }
@@ -307,7 +319,10 @@ impl<'a> Receiver<'a, '_> {
             return;
         };
         one.connection = here.number;
-        self.deliveries[one.delivery].may_have_returned = false;
+        let message = self.deliveries[one.delivery].message;
+        if let Some(returned) = self.returned.get_mut(&message) {
+            returned.remove(&one.delivery);
+        }
         if one.progress == Progress::Completed {
             one.progress = Progress::Received;
         }
@@ -371,13 +386,19 @@ impl<'a> Receiver<'a, '_> {
     }
 
     fn hand_on(&mut self, here: &OnConnection, record: usize, publish: &'a Publish) {
+        let message = self.story.message_of(&publish.payload);
+        if let Some(returned) = self.returned.get_mut(&message)
+            && let Some(earlier) = returned.pop_first()
+        {
+            self.deliveries[earlier].is_lent_again = true;
+        }
         self.deliveries.push(Delivery {
             session: self.session,
             connection: here.number,
             record,
-            message: self.story.message_of(&publish.payload),
+            message,
             publish,
-            may_have_returned: false,
+            is_lent_again: false,
         });
     }
 

@@ -111,7 +111,7 @@ fn at_most_once(
             .enumerate()
             .filter(|(other, _)| *other != position);
         let replaced = others.any(|(_, other)| may_replace(story, copy, other));
-        counted += usize::from(!replaced && !copy.may_have_returned);
+        counted += usize::from(!replaced && !copy.is_lent_again);
     }
     if counted > published {
         let text = format!("{:?} went to {counted} members of {group}", message.name());

@@ -251,3 +251,48 @@ fn a_job_comes_again_only_if_the_group_has_taken_it_back() {
     let third_copy = format!("{last}a< PUBLISH t q1 \"two\" id=5\na> PUBACK id=5\n");
     broken(OFFLINE_TWICE, last, &third_copy, Rule::Repetition);
 }
+
+/// The only member is offline for longer than the grace period.
+const OFFLINE_ONCE: &str = r#"
+a> CONNECT expiry=100s
+a< CONNACK
+a> SUBSCRIBE $share/g/t q1 id=1
+a< SUBACK id=1 q1
+p> CONNECT clean
+p< CONNACK
+p> PUBLISH t q1 "one" id=1
+p< PUBACK id=1
+a< PUBLISH t q1 "one" id=1
+a! drop
+time! wait 6s
+a> CONNECT expiry=100s
+a< CONNACK present
+"#;
+const OTHER_MEMBER: &str = "
+b> CONNECT expiry=100s
+b< CONNACK
+b> SUBSCRIBE $share/g/t q1 id=1
+b< SUBACK id=1 q1
+";
+const NEW_COPY: &str = "a< PUBLISH t q1 \"one\" id=2\na> PUBACK id=2\n";
+
+#[test]
+fn the_only_member_keeps_its_job_during_its_first_outage() {
+    let shared = format!("{OTHER_MEMBER}{OFFLINE_ONCE}{NEW_COPY}");
+    broken(&shared, OTHER_MEMBER, "", Rule::Repetition);
+    // A CONNECT without a response may have ended the first outage.
+    let attempt = "a> CONNECT expiry=100s\na! drop\n";
+    let tried = OFFLINE_ONCE.replacen("time!", &format!("{attempt}time!"), 1) + NEW_COPY;
+    broken(&tried, attempt, "", Rule::Repetition);
+}
+
+#[test]
+fn an_outage_excuses_no_earlier_duplicate() {
+    let acknowledged = "a> PUBACK id=1\n";
+    let history = format!("{OTHER_MEMBER}{OFFLINE_ONCE}");
+    let history = history.replacen(FIRST_COPY, &format!("{FIRST_COPY}{acknowledged}"), 1);
+    let twice = format!("{acknowledged}{NEW_COPY}");
+    broken(&history, acknowledged, &twice, Rule::Repetition);
+    let to_both = "b< PUBLISH t q1 \"one\" id=1\nb> PUBACK id=1\ntime! wait 20s\n";
+    broken(&history, acknowledged, to_both, Rule::Shared);
+}
