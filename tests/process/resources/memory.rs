@@ -444,7 +444,7 @@ async fn memory_comes_back_after_a_storm_of_subscriptions() {
     let cluster = Cluster::start(name, options()).await;
     let empty = cluster.resident_bytes(1);
     let mut peaks = Vec::new();
-    for round in 0..3 {
+    for round in 0..6 {
         let mut clients = Vec::new();
         for index in 0..100 * scale() {
             let version = VERSIONS[usize::try_from(index % 2).unwrap()];
@@ -469,10 +469,11 @@ async fn memory_comes_back_after_a_storm_of_subscriptions() {
         ));
     }
     // The first round has the process grow to its working size. Later peaks vary with the pages
-    // that the allocator has yet to return, and so with the size of the storm.
+    // that the allocator has yet to return, and so with the size of the storm. A leak adds up over the
+    // rounds, and that variation does not.
     let storm = peaks[0].saturating_sub(empty);
     let variation = (storm / 3).max(16 * MIB);
-    assert!(peaks[2] < peaks[1] + variation, "{empty}, then {peaks:?}");
+    assert!(peaks[5] < peaks[2] + variation, "{empty}, then {peaks:?}");
 }
 
 /// Long queues of offline sessions, and many sessions, fit into the memory of a node.
