@@ -292,7 +292,8 @@ mod tests {
     fn a_node_may_keep_one_copy_of_each_retained_topic() {
         let judge = |memory_bytes| {
             let input = Input {
-                retained_topic_bytes: 200.0 * MIB,
+                retained_topic_bytes: 250.0 * MIB,
+                sent_bytes: 250.0 * MIB,
                 ..Input::default()
             };
             let cost = Cost {
@@ -302,8 +303,8 @@ mod tests {
             let run = Run { input, cost };
             rules(&violations(&run, &run, 1))
         };
-        assert_eq!(judge(200.0 * MIB), []);
-        assert_eq!(judge(400.0 * MIB), [Rule::Memory]);
+        assert_eq!(judge(250.0 * MIB), []);
+        assert_eq!(judge(500.0 * MIB), [Rule::Memory]);
     }
 
     #[test]
