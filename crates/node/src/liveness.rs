@@ -9,6 +9,7 @@ pub(crate) mod heartbeat;
 pub(crate) mod incarnations;
 pub(crate) mod partitions;
 pub(crate) mod peer_tasks;
+mod wakeups;
 
 use std::sync::Arc;
 

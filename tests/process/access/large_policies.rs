@@ -1,15 +1,19 @@
-//! The cost of a check or a change does not depend on the number of rules or bans. The tests compare
-//! the CPU time of the node, which other load on the machine hardly changes.
+//! The cost of a check or a change does not depend on the number of rules, bans or clients. The tests
+//! compare the CPU time of the node, which other load on the machine hardly changes.
+
+use std::time::Instant;
 
 use codec::{
-    Packet, PacketId, ProtocolVersion, Qos, Subscribe, Subscription, SubscriptionOptions,
-    TopicFilter,
+    Packet, PacketId, ProtocolVersion, Qos, ReasonCode, Subscribe, Subscription,
+    SubscriptionOptions, TopicFilter,
 };
 use serde_json::{Value, json};
 use testkit::cluster::READY_WITHIN;
 use testkit::{Client, Cluster, ConnectOptions, wait_until};
 
-use crate::harness::access::{call, change, cluster, connected, counted, store_rules};
+use crate::harness::access::{
+    call, change, cluster, connected, counted, expect_ended, store_rules,
+};
 
 async fn cpu_s(cluster: &Cluster) -> f64 {
     counted(cluster, 1, "process_cpu_seconds_total", &[]).await
@@ -125,4 +129,49 @@ async fn expired_bans_are_removed_when_their_capacity_is_needed() {
         status != 200 && problem.to_string().contains("10000"),
         "{problem}"
     );
+}
+
+async fn ban(cluster: &Cluster, client_id: &str) {
+    let body = json!({ "target": format!("client:{client_id}") });
+    change(cluster.admin(1), ("POST", "/bans"), &body).await;
+}
+
+/// Bans clients that are not connected, one after another, and returns the node's CPU seconds.
+async fn cost_of_bans(cluster: &Cluster, prefix: &str) -> f64 {
+    let before = cpu_s(cluster).await;
+    for number in 0..1_000 {
+        ban(cluster, &format!("{prefix}-{number}")).await;
+    }
+    cpu_s(cluster).await - before
+}
+
+#[tokio::test]
+async fn a_series_of_bans_costs_about_the_same_with_many_idle_clients() {
+    let name = "a_series_of_bans_costs_about_the_same_with_many_idle_clients";
+    let cluster = cluster(name, 1, String::new()).await;
+    let alone = cost_of_bans(&cluster, "first").await;
+    let mut clients = Vec::new();
+    for number in 0..800 {
+        let options = ConnectOptions::transient(format!("idle-{number}"), ProtocolVersion::V5);
+        clients.push(connected(&cluster, 1, &options).await);
+    }
+    let started = Instant::now();
+    let with_clients = cost_of_bans(&cluster, "second").await;
+    // The node wakes the clients at intervals, so a series that takes longer has more wakeups.
+    let allowed = 3.0 * alone + started.elapsed().as_secs_f64() / 5.0;
+    assert!(
+        with_clients < allowed,
+        "{with_clients} CPU seconds with clients, and {alone} without"
+    );
+
+    // The last change of a series takes effect without a packet from its client.
+    for (number, client) in clients.iter_mut().enumerate().take(5) {
+        ban(&cluster, &format!("idle-{number}")).await;
+        expect_ended(
+            client,
+            ProtocolVersion::V5,
+            ReasonCode::AdministrativeAction,
+        )
+        .await;
+    }
 }

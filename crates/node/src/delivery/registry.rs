@@ -227,6 +227,11 @@ impl Registry {
             .collect()
     }
 
+    /// Returns the number of open connections.
+    pub(crate) fn connection_count(&self) -> usize {
+        self.mailboxes.len()
+    }
+
     /// Makes every connection examine the state of the node.
     pub(crate) fn announce(&self) {
         self.mailboxes.iter().for_each(|mailbox| mailbox.announce());

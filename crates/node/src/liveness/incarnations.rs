@@ -15,8 +15,8 @@ use crate::cluster::health::Check;
 use crate::cluster::{Cluster, Reminder, former_wills, migration};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::waiter::CommandWaiter;
-use crate::liveness::Monitor;
 use crate::liveness::partitions::why_partitioned;
+use crate::liveness::{Monitor, wakeups};
 
 /// Delay between attempts to start an incarnation.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -71,7 +71,7 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
             () = local.ended.cancelled() => {}
             () = monitor.membership.histories.excluded() => local.ended.cancel(),
             () = serve => {}
-            () = announce_changes(&monitor, &local) => {}
+            () = wakeups::run(&monitor, &local.registry) => {}
             // Each connection then checks the expiry of its credentials again.
             () = clock::watch_forward_steps(|| local.registry.announce()) => {}
         }
@@ -80,25 +80,6 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
         local.tasks.close();
         local.tasks.wait().await;
         monitor.cluster.dispatch.set_incarnation(None);
-    }
-}
-
-/// Tells the connections when the lease, the drain stage or the policy changes, so that none of them
-/// waits on a list that all share. Never returns.
-async fn announce_changes(monitor: &Monitor, local: &LocalIncarnation) {
-    let (mut lease, mut stage) = (
-        monitor.cluster.liveness.lease.watch(),
-        monitor.membership.drain.watch(),
-    );
-    let mut access = monitor.cluster.dispatch.access.subscribe();
-    loop {
-        local.registry.announce();
-        // The senders live as long as the broker.
-        tokio::select! {
-            _ = lease.changed() => {}
-            _ = stage.changed() => {}
-            _ = access.changed() => {}
-        }
     }
 }
 
