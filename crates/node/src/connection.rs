@@ -134,6 +134,8 @@ pub(crate) struct Connection {
     aliases: Aliases,
     /// The connection's progress in a node drain.
     drain_state: DrainState,
+    /// Whether the drain has ignored a PUBLISH, which no later one may overtake.
+    has_skipped_publish: bool,
     /// Counts not yet flushed to the metrics.
     tally: Tally,
     /// Start of the current pass, by the clock of sessions on this node.
@@ -193,6 +195,7 @@ impl Connection {
             membership: None,
             requests: Requests::default(),
             drain_state: DrainState::No,
+            has_skipped_publish: false,
             now: clock::timestamp(),
             arrived,
         }

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use testkit::http::request;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, VERSIONS, report, wait_until};
+use testkit::{
+    Client, Cluster, ClusterOptions, ConnectOptions, VERSIONS, report, wait_until, wire,
+};
 
+use crate::harness::bulk::message;
 use crate::harness::load::{Load, note_acknowledged};
 use crate::harness::scene::{options, tag};
 
@@ -307,4 +310,45 @@ async fn a_connection_that_has_begun_to_leave_ends_although_the_drain_is_called_
         client.puback(1).await;
         client.disconnect().await;
     }
+}
+
+/// The client resends the ignored message on its next connection, and the later one must follow it.
+#[tokio::test]
+async fn the_last_message_before_a_disconnect_does_not_overtake_one_that_a_drain_ignored() {
+    let name = "the_last_message_before_a_disconnect_does_not_overtake_one_that_a_drain_ignored";
+    let options = ClusterOptions {
+        nodes: 1,
+        ..options()
+    };
+    let mut cluster = Cluster::start(name, options).await;
+    let (address, version) = ([cluster.mqtt(1)], ProtocolVersion::V5);
+    let options = ConnectOptions::persistent("device", version);
+    let mut device = Client::connect_any(&address, &options, cluster.history()).await;
+    device.subscribe("t", Qos::AtLeastOnce).await;
+    let options = ConnectOptions::transient("writer", version);
+    let mut writer = Client::connect_any(&address, &options, cluster.history()).await;
+    writer.publish_qos1(1, "t", "m").await;
+    // The drain waits for the acknowledgement of this message.
+    device.expect_publish().await;
+    cluster.terminate(1);
+    let mut id = 1;
+    while is_taken(&mut device, id).await {
+        id += 1;
+    }
+    let last_packets = [
+        Packet::Publish(message("nobody", Qos::AtLeastOnce, id + 1, "y".into())),
+        Packet::Disconnect(codec::Disconnect::new(ReasonCode::Success)),
+    ];
+    let bytes = last_packets.map(|packet| wire::encode(&packet, version));
+    device.send_raw(&bytes.concat()).await;
+    let responses = device.expect_closed(IN_TIME).await;
+    let is_acknowledged = |id: u16| {
+        let mut responses = responses.iter();
+        responses.any(|it| matches!(it, Packet::Puback(ack) if ack.packet_id.get() == id))
+    };
+    assert!(
+        is_acknowledged(id) || !is_acknowledged(id + 1),
+        "{responses:?}"
+    );
+    cluster.terminate_and_wait(1).await;
 }

@@ -126,11 +126,17 @@ impl Connection {
     }
 
     /// Returns whether to ignore a PUBLISH during a drain, so that the client resends it to another
-    /// node. A client that is already disconnecting would not resend it.
+    /// node. A client that is already disconnecting would not resend it, so its messages are accepted
+    /// unless they would overtake an ignored one (G4).
     pub(super) fn is_skipped_by_drain(&mut self, qos: Qos) -> bool {
-        self.is_finishing()
-            && qos != Qos::AtMostOnce
-            && !(self.wire.read_available() || self.has_disconnected())
+        if !self.is_finishing() || qos == Qos::AtMostOnce {
+            return false;
+        }
+        if !self.has_skipped_publish {
+            self.wire.read_available();
+            self.has_skipped_publish = !self.has_disconnected();
+        }
+        self.has_skipped_publish
     }
 }
 
