@@ -13,6 +13,7 @@ use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 use raft_store::{CloseReason, ConnectionId, Epoch};
 use router::{Router, SharedTable};
+use session::group::suspended;
 use session::{StoredMessage, Subscription};
 use tokio::time::Instant;
 
@@ -31,6 +32,8 @@ pub(crate) use members::LocalMember;
 pub(crate) struct Registry {
     next_connection: AtomicU64,
     mailboxes: DashMap<ConnectionId, Arc<Mailbox>>,
+    /// The connections that have had a shared subscription, suspended or not.
+    workers: DashMap<ConnectionId, Arc<Mailbox>>,
     /// Details of the connections whose session is open.
     facts: DashMap<ConnectionId, ConnectionDetails>,
     live: RwLock<LiveTable>,
@@ -137,6 +140,7 @@ impl Registry {
         Self {
             next_connection: AtomicU64::default(),
             mailboxes: DashMap::default(),
+            workers: DashMap::default(),
             facts: DashMap::default(),
             live: RwLock::default(),
             rotation: AtomicU64::default(),
@@ -164,6 +168,7 @@ impl Registry {
     /// Removes a connection and its subscriptions.
     pub(crate) fn close(&self, connection: ConnectionId) {
         self.mailboxes.remove(&connection);
+        self.workers.remove(&connection);
         self.facts.remove(&connection);
         self.leave(connection);
     }
@@ -237,6 +242,22 @@ impl Registry {
         self.mailboxes.iter().for_each(|mailbox| mailbox.announce());
     }
 
+    /// Like [`Self::announce`], but only for the connections that have had a shared subscription.
+    pub(crate) fn announce_to_workers(&self) {
+        self.workers.iter().for_each(|mailbox| mailbox.announce());
+    }
+
+    fn add_worker(&self, connection: ConnectionId) {
+        let Some(mailbox) = self.mailbox(connection) else {
+            return;
+        };
+        let known = self.workers.insert(connection, Arc::clone(&mailbox));
+        if known.is_none() {
+            // The connection may have missed an announcement since its current pass started.
+            mailbox.announce();
+        }
+    }
+
     /// Returns the client of a connection that has joined the live plane, and whether its session is
     /// hosted.
     pub(crate) fn client(&self, connection: ConnectionId) -> Option<(ClientId, bool)> {
@@ -290,6 +311,9 @@ impl Registry {
         filter: &TopicFilter,
         subscription: &Subscription,
     ) -> bool {
+        if suspended::names_group(filter) {
+            self.add_worker(connection);
+        }
         let subscription = router::Subscription {
             options: subscription.options,
             identifier: subscription.identifier,
@@ -393,5 +417,44 @@ impl Registry {
         }
         let fences = self.fences.lock();
         fences.get(client_id).is_some_and(|fence| *fence > epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::{Qos, SubscriptionOptions};
+
+    use super::*;
+    use crate::delivery::backlog::LiveLimits;
+    use crate::delivery::pressure::Pressure;
+
+    #[test]
+    fn active_and_suspended_members_are_workers_until_their_connections_close() {
+        let pressure = Pressure::new(1 << 20);
+        let registry = Registry::new(&pressure.budget);
+        let subscription = Subscription {
+            options: SubscriptionOptions::new(Qos::AtLeastOnce),
+            identifier: None,
+        };
+        for (filter, is_worker) in [
+            ("jobs", false),
+            ("$share/group/jobs", true),
+            ("$SYS/suspended/$share/group/jobs", true),
+        ] {
+            let limits = LiveLimits {
+                messages_max: 1,
+                bytes_max: 1,
+            };
+            let mailbox = Arc::new(Mailbox::new(limits, &pressure));
+            let connection = registry.open(&mailbox);
+            mailbox.take_state_change();
+            registry.subscribe(connection, &filter.try_into().unwrap(), &subscription);
+            assert_eq!(mailbox.take_state_change(), is_worker, "{filter}");
+            registry.announce_to_workers();
+            assert_eq!(mailbox.take_state_change(), is_worker, "{filter}");
+            registry.close(connection);
+            registry.announce_to_workers();
+            assert!(!mailbox.take_state_change(), "{filter}");
+        }
     }
 }

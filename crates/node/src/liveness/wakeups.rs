@@ -18,6 +18,7 @@ const POLICY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 pub(super) async fn run(monitor: &Monitor, registry: &Registry) {
     tokio::join!(
         follow_lease_and_drain(monitor, registry),
+        follow_policy_for_workers(monitor, registry),
         follow_policy(monitor, registry)
     );
 }
@@ -32,6 +33,15 @@ async fn follow_lease_and_drain(monitor: &Monitor, registry: &Registry) {
             _ = lease.changed() => {}
             _ = stage.changed() => {}
         }
+    }
+}
+
+/// The rights of a worker decide where the messages of other clients go, so even an idle worker must
+/// leave or rejoin its groups immediately.
+async fn follow_policy_for_workers(monitor: &Monitor, registry: &Registry) {
+    let mut policy = monitor.cluster.dispatch.access.subscribe();
+    while policy.changed().await.is_ok() {
+        registry.announce_to_workers();
     }
 }
 
