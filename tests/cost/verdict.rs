@@ -112,7 +112,12 @@ pub(crate) fn cpu_budget(small: &Run, input: &Input, slowdown: u32) -> Duration 
 fn cpu_allowed(small: &Run, input: &Input, slowdown: u32) -> Duration {
     // Below this floor, the smaller run measures noise.
     let cpu = small.cost.cpu.max(Duration::from_millis(100) * slowdown);
-    cpu.mul_f64(GROWTH_MARGIN * input.growth_from(&small.input))
+    let mut growth = input.growth_from(&small.input);
+    if input.is_paced {
+        let resumed = input.resumed_subscriptions / small.input.resumed_subscriptions.max(1.0);
+        growth = growth.max(resumed);
+    }
+    cpu.mul_f64(GROWTH_MARGIN * growth)
 }
 
 /// Whether a run in progress has already broken a rule by so much that the rest would add nothing.
@@ -265,6 +270,21 @@ mod tests {
     }
 
     #[test]
+    fn resumed_subscriptions_may_cost_time_but_no_memory() {
+        let (mut small, mut large) = (subscribing(1_000), subscribing(10_000));
+        small.input.resumed_subscriptions = 1e5;
+        large.input.resumed_subscriptions = 1e7;
+        large.cost.cpu = 100 * small.cost.cpu;
+        assert_eq!(rules(&violations(&small, &large, 1)), [Rule::CpuGrowth]);
+        large.input.is_paced = true;
+        assert_eq!(violations(&small, &large, 1), []);
+        large.cost.cpu *= 10;
+        large.cost.memory_bytes = 400.0 * MIB;
+        let expected = [Rule::Memory, Rule::CpuGrowth, Rule::MemoryGrowth];
+        assert_eq!(rules(&violations(&small, &large, 1)), expected);
+    }
+
+    #[test]
     fn a_slower_build_may_pause_longer() {
         assert_eq!(judge(3, |it| it.wait = 2 * WAIT_MAX), []);
         assert_eq!(rules(&judge(3, |it| it.wait = 4 * WAIT_MAX)), [Rule::Wait]);
@@ -293,6 +313,8 @@ mod tests {
         let judge = |memory_bytes| {
             let input = Input {
                 retained_topic_bytes: 250.0 * MIB,
+                messages: 4_000.0,
+                message_bytes: 64.0 * KIB,
                 sent_bytes: 250.0 * MIB,
                 ..Input::default()
             };

@@ -95,12 +95,20 @@ pub(crate) struct Workload {
     pub(crate) style: Style,
 }
 
+/// The number of subscriptions from which a node paces the reconnects of a session.
+const PACED_SUBSCRIPTIONS_MIN: f64 = 64.0;
+
 /// What a workload sends and is entitled to receive, in each unit that a broker must pay for.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Input {
     pub(crate) clients: f64,
     pub(crate) connects: f64,
     pub(crate) subscriptions: f64,
+    /// The subscriptions of persistent sessions, once for each reconnect.
+    pub(crate) resumed_subscriptions: f64,
+    /// Whether the node paces each CONNECT by the subscriptions of its session. Resumed subscriptions
+    /// may then cost time, but no memory or disk space.
+    pub(crate) is_paced: bool,
     pub(crate) messages: f64,
     /// Retained topics, ACL filters, bans, users and declared groups.
     pub(crate) records: f64,
@@ -206,10 +214,19 @@ impl Workload {
         let messages = size(D::Messages) + size(D::RetainedTopics);
         let accounts = size(D::Bans) + size(D::Users);
         let subscribe_bytes = size(D::Filters) * filter + (1.0 + size(D::Overlap)) * topic;
+        let subscriptions = subscribers * (1.0 + size(D::Filters) + size(D::Overlap));
+        let is_paced = subscriptions / subscribers >= PACED_SUBSCRIPTIONS_MIN;
+        let resumptions = if self.style.is_persistent {
+            size(D::Reconnects)
+        } else {
+            0.0
+        };
         Input {
             clients,
             connects,
-            subscriptions: subscribers * (1.0 + size(D::Filters) + size(D::Overlap)),
+            subscriptions,
+            is_paced,
+            resumed_subscriptions: resumptions * subscriptions,
             messages,
             records: size(D::RetainedTopics)
                 + size(D::AclFilters)
