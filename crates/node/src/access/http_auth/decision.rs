@@ -115,7 +115,7 @@ pub(crate) enum Unavailable {
     Status(u16),
     #[error("the response has status 204, but announces a body")]
     UnexpectedBody,
-    #[error("the response ends before its JSON body: send Content-Length: 0 if it has no body")]
+    #[error("the response ends before its body: send Content-Length: 0 if it has no body")]
     Interrupted,
     #[error("the content type of the response is not application/json")]
     ContentType,

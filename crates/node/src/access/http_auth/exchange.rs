@@ -156,26 +156,21 @@ impl Response {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// Returns the content type in lowercase, without its parameters.
-    fn media_type(&self) -> String {
-        let content_type = self.header("content-type").unwrap_or_default();
-        let media_type = content_type.split(';').next().unwrap_or_default();
-        media_type.trim().to_ascii_lowercase()
-    }
-
     /// Returns whether the content type is `application/json`.
     pub(super) fn is_json(&self) -> bool {
-        self.media_type() == "application/json"
+        let content_type = self.header("content-type").unwrap_or_default();
+        let media_type = content_type.split(';').next().unwrap_or_default();
+        media_type.trim().eq_ignore_ascii_case("application/json")
     }
 
-    /// Returns whether the service announced JSON, and closed the connection instead of sending any. The HTTP
-    /// client detects that only if the response has a length or chunks.
+    /// Returns whether the service announced a body, and closed the connection instead of sending one. The
+    /// HTTP client detects that only if the response has a length or chunks.
     pub(super) fn is_interrupted(&self) -> bool {
         let is_framed =
             self.header("content-length").is_some() || self.header("transfer-encoding").is_some();
-        // This includes types such as `text/json` and `application/problem+json`.
-        let announces_json = self.media_type().ends_with("json");
-        self.status != 204 && !is_framed && announces_json && self.body.trim_ascii().is_empty()
+        // Without a content type, this is the complete response of a service that uses only the status.
+        let announces_body = self.headers.contains_key("content-type");
+        self.status != 204 && !is_framed && announces_body && self.body.trim_ascii().is_empty()
     }
 
     /// Returns the body without surrounding whitespace.

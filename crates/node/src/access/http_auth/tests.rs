@@ -394,7 +394,7 @@ fn an_error_does_not_quote_the_url() {
 }
 
 #[test]
-fn a_response_that_ends_before_its_json_body_admits_no_client() {
+fn a_response_that_ends_before_its_body_admits_no_client() {
     let connect = connect("c1");
     let login = Login::new(&connect, "192.0.2.7:4711".parse().unwrap()).unwrap();
     let admits = |format, status, headers: &[(&str, &str)]| {
@@ -411,7 +411,7 @@ fn a_response_that_ends_before_its_json_body_admits_no_client() {
     let json = ("content-type", "application/json");
     for format in [Generic, GoAuth(ResponseMode::Detect)] {
         assert!(!admits(format, 200, &[json]));
-        for other in ["Text/JSON; charset=utf-8", "application/problem+json"] {
+        for other in ["text/plain", "text/html", "application/problem+json"] {
             assert!(!admits(format, 200, &[("content-type", other)]));
         }
         assert!(admits(format, 200, &[json, ("content-length", "0")]));
