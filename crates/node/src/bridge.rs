@@ -10,6 +10,7 @@
 //! has all identifiers released if its session also holds the incoming queue.
 
 mod client;
+mod downgrade;
 mod echoes;
 mod error;
 mod forgotten;
@@ -73,7 +74,8 @@ struct BridgeTask {
 }
 
 /// After this many failures to release its packet IDs, a restored bridge that receives nothing starts a
-/// new remote session. Some brokers close the connection when they get an unknown PUBREL.
+/// new remote session, and a bridge below QoS 2 continues without the release. Some brokers close the
+/// connection when they get an unknown PUBREL.
 const FAILED_RELEASES_MAX: u32 = 3;
 
 /// What one connection attempt passes on to the next.
@@ -247,6 +249,8 @@ impl BridgeTask {
         if let Some(task) = outgoing {
             let opened = task.open_outbound(&relay.remote, &record, is_new, attempts);
             relay.outbound = Some(opened.await?);
+            task.settle_max_qos(&mut relay.remote, is_new, attempts)
+                .await?;
         }
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");

@@ -1,7 +1,9 @@
 //! A bridge whose local session no longer matches its session at the remote broker.
 
 use bytes::BytesMut;
-use codec::{Ack, Connack, Decoder, Limits, Packet, PacketId, PacketType, ProtocolVersion, Qos};
+use codec::{
+    Ack, Connack, Decoder, Limits, Packet, PacketId, PacketType, ProtocolVersion, Publish, Qos,
+};
 use testkit::{Cluster, ClusterOptions, wait_until, wire};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -48,6 +50,13 @@ impl Remote {
             .write_all(&wire::encode(packet, V5))
             .await
             .unwrap();
+    }
+
+    async fn message(&mut self) -> Publish {
+        let Packet::Publish(publish) = self.wait_for(PacketType::Publish).await else {
+            unreachable!()
+        };
+        publish
     }
 
     /// Returns the next packet of a type, and ignores the others.
@@ -128,9 +137,7 @@ async fn an_unfinished_message_of_a_removed_topic_is_released_at_the_remote_brok
     Sent::new("removed", "x", Qos::ExactlyOnce)
         .publish(&mut source, 1)
         .await;
-    let Packet::Publish(sent) = first.wait_for(PacketType::Publish).await else {
-        unreachable!()
-    };
+    let sent = first.message().await;
     site.kill_all();
     site.reconfigure(1, |text| text.replace("removed out 2", "other out 2"));
     site.restart(1);
@@ -141,6 +148,61 @@ async fn an_unfinished_message_of_a_removed_topic_is_released_at_the_remote_brok
         Packet::Pubrel(Ack::success(sent.packet_id.unwrap()))
     );
     assert_eq!(wait_state(&site, "connected").await[0]["dropped"], 1);
+}
+
+/// Leaves one QoS 2 message before its PUBCOMP and one before its PUBREC, and restarts the node with
+/// `max_qos = 1`. Returns their successful acknowledgements too.
+async fn lower_max_qos(name: &'static str) -> (Cluster, TcpListener, Vec<Ack>) {
+    let (mut site, listener) = start(name, "t out 2").await;
+    let mut remote = Remote::accept(&listener, false).await;
+    wait_state(&site, "connected").await;
+    let mut source = client(site.mqtt(1), "source").await;
+    let mut acks = Vec::new();
+    for payload in ["received", "sent"] {
+        Sent::new("t", payload, Qos::ExactlyOnce)
+            .publish(&mut source, 1)
+            .await;
+        acks.push(Ack::success(remote.message().await.packet_id.unwrap()));
+    }
+    remote.send(&Packet::Pubrec(acks[0].clone())).await;
+    remote.wait_for(PacketType::Pubrel).await;
+    site.kill_all();
+    site.reconfigure(1, |text| {
+        text.replace("exact_client_id", "max_qos = 1\nexact_client_id")
+    });
+    site.restart(1);
+    (site, listener, acks)
+}
+
+#[tokio::test]
+async fn a_bridge_releases_its_open_handshakes_once_when_its_max_qos_is_lowered() {
+    let name = "a_bridge_releases_its_open_handshakes_once_when_its_max_qos_is_lowered";
+    let (mut site, listener, acks) = lower_max_qos(name).await;
+    let mut remote = Remote::accept(&listener, true).await;
+    for ack in acks {
+        let released = remote.wait_for(PacketType::Pubrel).await;
+        assert_eq!(released, Packet::Pubrel(ack.clone()));
+        remote.send(&Packet::Pubcomp(ack)).await;
+    }
+    assert_eq!(remote.message().await.qos, Qos::AtLeastOnce);
+
+    // This connection responds to no PUBREL, so a second release would hold the message back.
+    site.kill_all();
+    site.restart(1);
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(remote.message().await.payload, "sent");
+}
+
+#[tokio::test]
+async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_that_rejects_pubrel() {
+    let name = "a_lowered_max_qos_gets_a_bridge_past_a_broker_that_rejects_pubrel";
+    let (_site, listener, _) = lower_max_qos(name).await;
+    for _ in 0..3 {
+        let mut remote = Remote::accept(&listener, true).await;
+        remote.wait_for(PacketType::Pubrel).await;
+    }
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(remote.message().await.payload, "sent");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What the cluster stores about a bridge: its unique identity, and its remote subscriptions.
+//! What the cluster stores about a bridge: its unique identity, and the state of its remote sessions.
 
 use bytes::Bytes;
 use codec::{ProtocolVersion, Utf8};
@@ -25,6 +25,10 @@ pub(super) struct Record {
     has_unique_id: bool,
     /// The filters that may be subscribed at the remote broker, oldest first.
     pub(super) filters: Vec<String>,
+    /// Whether the bridge sends below QoS 2, and so has no open QoS 2 handshake at the remote broker.
+    /// Releases that lack this field ignore or remove it, which only repeats some PUBRELs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_downgraded: bool,
 }
 
 impl Record {
@@ -62,6 +66,18 @@ impl Record {
         }
         Self::change(&broker.cluster, bridge, |record| {
             record.filters.clone_from(&filters)
+        })
+        .await
+    }
+
+    /// Stores whether the bridge sends below QoS 2.
+    pub(super) async fn set_downgraded(
+        broker: &Broker,
+        bridge: &BridgeConfig,
+        is_downgraded: bool,
+    ) -> Result<(), BridgeError> {
+        Self::change(&broker.cluster, bridge, |record| {
+            record.is_downgraded = is_downgraded;
         })
         .await
     }

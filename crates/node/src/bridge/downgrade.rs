@@ -1,0 +1,66 @@
+//! Finishes the open QoS 2 handshakes of a bridge whose maximum QoS has been lowered.
+//!
+//! Below QoS 2, the forwarder sends no PUBREL. A broker such as Mosquitto delivers a QoS 2 message only
+//! on its PUBREL, and keeps the packet ID occupied until then.
+
+use codec::{PacketId, Qos};
+use session::DeliveryPhase;
+
+use super::error::BridgeError;
+use super::record::Record;
+use super::remote::Remote;
+use super::{Attempts, BridgeTask, FAILED_RELEASES_MAX};
+
+impl BridgeTask {
+    /// Records whether this connection forwards below QoS 2, after releasing what earlier connections
+    /// may have sent at QoS 2. The local session must be open, so that its replica is current.
+    pub(super) async fn settle_max_qos(
+        &self,
+        remote: &mut Remote,
+        is_new: bool,
+        attempts: &mut Attempts,
+    ) -> Result<(), BridgeError> {
+        let is_downgraded = remote.limits(&self.bridge).max_qos < Qos::ExactlyOnce;
+        if is_downgraded == Record::read(&self.broker.cluster, &self.bridge).is_downgraded {
+            return Ok(());
+        }
+        if is_downgraded && !is_new && remote.link.connack.session_present {
+            let packet_ids = self.qos_2_in_flight();
+            if attempts.failed_releases >= FAILED_RELEASES_MAX {
+                tracing::warn!(
+                    bridge = %self.bridge.name,
+                    messages = packet_ids.len(),
+                    "the remote broker does not respond to PUBREL, and may never deliver the messages \
+                     that it has received at QoS 2"
+                );
+            } else if let Err(error) = remote.link.release(&packet_ids).await {
+                attempts.failed_releases = attempts.failed_releases.saturating_add(1);
+                return Err(error);
+            }
+        }
+        Record::set_downgraded(&self.broker, &self.bridge, is_downgraded).await?;
+        attempts.failed_releases = 0;
+        Ok(())
+    }
+
+    /// Returns the packet IDs of the outgoing session's unfinished QoS 2 messages, oldest first.
+    fn qos_2_in_flight(&self) -> Vec<PacketId> {
+        let cluster = &self.broker.cluster;
+        let Some(shard) = cluster.shards.shard(cluster.shard_of(&self.client_id)) else {
+            return Vec::new();
+        };
+        let deliveries = shard.with_machine(|machine| {
+            let session = machine.session_view(&self.client_id)?.stored?;
+            machine.deliveries_from(&self.client_id, 0, session.in_flight)
+        });
+        let mut packet_ids = Vec::new();
+        for (_, delivery) in deliveries.unwrap_or_default() {
+            match delivery.phase {
+                DeliveryPhase::AwaitPubrec { packet_id }
+                | DeliveryPhase::AwaitPubcomp { packet_id, .. } => packet_ids.push(packet_id),
+                DeliveryPhase::Queued | DeliveryPhase::AwaitPuback { .. } => {}
+            }
+        }
+        packet_ids
+    }
+}
