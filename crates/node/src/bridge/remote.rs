@@ -63,15 +63,8 @@ impl Remote {
         connect: &Connect,
     ) -> Result<Self, BridgeError> {
         let open = async |role: Role| {
-            let mut connect = connect.clone();
-            if connect.clean_start && bridge.version != ProtocolVersion::V5 {
-                // Such a session ends with its connection [MQTT-3.1.2-6 of 3.1.1].
-                Link::open(dial_url(bridge, url).await?, connect.clone(), role).await?;
-                connect.clean_start = false;
-                sleep(CONNECT_INTERVAL).await;
-            }
             Ok(Self {
-                link: Link::open(dial_url(bridge, url).await?, connect, role).await?,
+                link: open_session(bridge, url, connect, role).await?,
                 url: url.clone(),
                 version: bridge.version,
                 role,
@@ -156,6 +149,35 @@ pub(super) fn connect_packet(
         password: password.map(read_password).transpose()?,
         ..persistent_connect(bridge.version, text(client_id)?, clean_start)
     })
+}
+
+/// Opens the remote session, after ending an existing one if `connect` asks for a clean start.
+///
+/// The returned connection never has Clean Start. In MQTT 3.1.1, such a session would end with its
+/// connection [MQTT-3.1.2-6 of 3.1.1], and Mosquitto would not save it to disk even in MQTT 5.0.
+async fn open_session(
+    bridge: &BridgeConfig,
+    url: &SecretUrl,
+    connect: &Connect,
+    role: Role,
+) -> Result<Link, BridgeError> {
+    let resuming = Connect {
+        clean_start: false,
+        ..connect.clone()
+    };
+    let link = Link::open(dial_url(bridge, url).await?, resuming.clone(), role).await?;
+    if !connect.clean_start || !link.connack.session_present {
+        return Ok(link);
+    }
+    drop(link);
+    let ending = Connect {
+        session_expiry_interval: None,
+        ..connect.clone()
+    };
+    sleep(CONNECT_INTERVAL).await;
+    Link::open(dial_url(bridge, url).await?, ending, role).await?;
+    sleep(CONNECT_INTERVAL).await;
+    Link::open(dial_url(bridge, url).await?, resuming, role).await
 }
 
 async fn dial_url(bridge: &BridgeConfig, url: &SecretUrl) -> Result<Box<dyn Stream>, BridgeError> {
