@@ -150,22 +150,27 @@ async fn an_unfinished_message_of_a_removed_topic_is_released_at_the_remote_brok
     assert_eq!(wait_state(&site, "connected").await[0]["dropped"], 1);
 }
 
-/// Leaves one QoS 2 message before its PUBCOMP and one before its PUBREC, and restarts the node with
-/// `max_qos = 1`. Returns their successful acknowledgements too.
-async fn lower_max_qos(name: &'static str) -> (Cluster, TcpListener, Vec<Ack>) {
+/// Forwards two QoS 2 messages, and restarts the node with `max_qos = 1` before either is complete. If
+/// `accepts_first`, the first one has its PUBREC. Returns their successful acknowledgements too.
+async fn lower_max_qos(
+    name: &'static str,
+    accepts_first: bool,
+) -> (Cluster, TcpListener, Vec<Ack>) {
     let (mut site, listener) = start(name, "t out 2").await;
     let mut remote = Remote::accept(&listener, false).await;
     wait_state(&site, "connected").await;
     let mut source = client(site.mqtt(1), "source").await;
     let mut acks = Vec::new();
-    for payload in ["received", "sent"] {
+    for payload in ["first", "second"] {
         Sent::new("t", payload, Qos::ExactlyOnce)
             .publish(&mut source, 1)
             .await;
         acks.push(Ack::success(remote.message().await.packet_id.unwrap()));
     }
-    remote.send(&Packet::Pubrec(acks[0].clone())).await;
-    remote.wait_for(PacketType::Pubrel).await;
+    if accepts_first {
+        remote.send(&Packet::Pubrec(acks[0].clone())).await;
+        remote.wait_for(PacketType::Pubrel).await;
+    }
     site.kill_all();
     site.reconfigure(1, |text| {
         text.replace("exact_client_id", "max_qos = 1\nexact_client_id")
@@ -177,7 +182,12 @@ async fn lower_max_qos(name: &'static str) -> (Cluster, TcpListener, Vec<Ack>) {
 #[tokio::test]
 async fn a_bridge_releases_its_open_handshakes_once_when_its_max_qos_is_lowered() {
     let name = "a_bridge_releases_its_open_handshakes_once_when_its_max_qos_is_lowered";
-    let (mut site, listener, acks) = lower_max_qos(name).await;
+    let (mut site, listener, acks) = lower_max_qos(name, true).await;
+    // The broker is known to support QoS 2, so lost connections do not end the attempts.
+    for _ in 0..3 {
+        let mut remote = Remote::accept(&listener, true).await;
+        remote.wait_for(PacketType::Pubrel).await;
+    }
     let mut remote = Remote::accept(&listener, true).await;
     for ack in acks {
         let released = remote.wait_for(PacketType::Pubrel).await;
@@ -190,19 +200,54 @@ async fn a_bridge_releases_its_open_handshakes_once_when_its_max_qos_is_lowered(
     site.kill_all();
     site.restart(1);
     let mut remote = Remote::accept(&listener, true).await;
-    assert_eq!(remote.message().await.payload, "sent");
+    assert_eq!(remote.message().await.payload, "second");
 }
 
 #[tokio::test]
 async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_that_rejects_pubrel() {
     let name = "a_lowered_max_qos_gets_a_bridge_past_a_broker_that_rejects_pubrel";
-    let (_site, listener, _) = lower_max_qos(name).await;
+    let (_site, listener, _) = lower_max_qos(name, false).await;
     for _ in 0..3 {
         let mut remote = Remote::accept(&listener, true).await;
         remote.wait_for(PacketType::Pubrel).await;
     }
     let mut remote = Remote::accept(&listener, true).await;
-    assert_eq!(remote.message().await.payload, "sent");
+    assert_eq!(remote.message().await.payload, "first");
+}
+
+#[tokio::test]
+#[ignore = "make test-full"]
+async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_that_ignores_pubrel() {
+    let name = "a_lowered_max_qos_gets_a_bridge_past_a_broker_that_ignores_pubrel";
+    let (_site, listener, _) = lower_max_qos(name, true).await;
+    for _ in 0..3 {
+        let mut remote = Remote::accept(&listener, true).await;
+        remote.wait_for(PacketType::Pubrel).await;
+        remote.wait_for(PacketType::Pingreq).await;
+        remote.send(&Packet::Pingresp).await;
+    }
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(remote.message().await.payload, "second");
+}
+
+/// Mosquitto does not save the session of a connection with Clean Start.
+#[tokio::test]
+async fn a_new_bridge_forwards_on_a_connection_without_clean_start() {
+    let name = "a_new_bridge_forwards_on_a_connection_without_clean_start";
+    for has_old_session in [false, true] {
+        let (site, listener) = start(name, "t out 2").await;
+        if has_old_session {
+            Remote::accept(&listener, true).await;
+            assert!(Remote::accept(&listener, false).await.has_clean_start);
+        }
+        let mut remote = Remote::accept(&listener, false).await;
+        assert!(!remote.has_clean_start);
+        let mut source = client(site.mqtt(1), "source").await;
+        Sent::new("t", "x", Qos::ExactlyOnce)
+            .publish(&mut source, 1)
+            .await;
+        assert_eq!(remote.message().await.payload, "x");
+    }
 }
 
 #[tokio::test]
@@ -227,6 +272,7 @@ async fn a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_pa
         let first = remote.wait_for(PacketType::Pubrel).await;
         assert_eq!(first, Packet::Pubrel(Ack::success(PacketId::MIN)));
     }
+    Remote::accept(&listener, true).await;
     assert!(Remote::accept(&listener, false).await.has_clean_start);
 }
 

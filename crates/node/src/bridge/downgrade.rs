@@ -7,7 +7,7 @@ use codec::{PacketId, Qos};
 use session::DeliveryPhase;
 
 use super::error::BridgeError;
-use super::record::Record;
+use super::record::{Qos2Use, Record};
 use super::remote::Remote;
 use super::{Attempts, BridgeTask, FAILED_RELEASES_MAX};
 
@@ -20,27 +20,49 @@ impl BridgeTask {
         is_new: bool,
         attempts: &mut Attempts,
     ) -> Result<(), BridgeError> {
-        let is_downgraded = remote.limits(&self.bridge).max_qos < Qos::ExactlyOnce;
-        if is_downgraded == Record::read(&self.broker.cluster, &self.bridge).is_downgraded {
-            return Ok(());
+        let earlier = Record::read(&self.broker.cluster, &self.bridge).qos_2;
+        let may_have_handshakes =
+            earlier != Qos2Use::Off && !is_new && remote.link.connack.session_present;
+        let current = if remote.limits(&self.bridge).max_qos < Qos::ExactlyOnce {
+            Qos2Use::Off
+        } else if may_have_handshakes {
+            earlier
+        } else {
+            Qos2Use::Possible
+        };
+        if may_have_handshakes && current == Qos2Use::Off {
+            self.release_in_flight(remote, earlier, attempts).await?;
         }
-        if is_downgraded && !is_new && remote.link.connack.session_present {
-            let packet_ids = self.qos_2_in_flight();
-            if attempts.failed_releases >= FAILED_RELEASES_MAX {
-                tracing::warn!(
-                    bridge = %self.bridge.name,
-                    messages = packet_ids.len(),
-                    "the remote broker does not respond to PUBREL, and may never deliver the messages \
-                     that it has received at QoS 2"
-                );
-            } else if let Err(error) = remote.link.release(&packet_ids).await {
-                attempts.failed_releases = attempts.failed_releases.saturating_add(1);
-                return Err(error);
-            }
-        }
-        Record::set_downgraded(&self.broker, &self.bridge, is_downgraded).await?;
+        Record::set_qos_2(&self.broker, &self.bridge, current).await?;
         attempts.failed_releases = 0;
         Ok(())
+    }
+
+    /// Sends PUBREL for the QoS 2 messages in flight, unless the remote broker has refused too often.
+    async fn release_in_flight(
+        &self,
+        remote: &mut Remote,
+        earlier: Qos2Use,
+        attempts: &mut Attempts,
+    ) -> Result<(), BridgeError> {
+        let packet_ids = self.qos_2_in_flight();
+        if attempts.failed_releases >= FAILED_RELEASES_MAX {
+            tracing::warn!(
+                bridge = %self.bridge.name,
+                messages = packet_ids.len(),
+                "the remote broker does not respond to PUBREL, and may never deliver the messages \
+                 that it has received at QoS 2"
+            );
+            return Ok(());
+        }
+        let Err(error) = remote.link.release(&packet_ids).await else {
+            return Ok(());
+        };
+        // If the broker supports QoS 2, a broken connection is no refusal.
+        if earlier != Qos2Use::Confirmed || remote.link.responds_to_ping().await {
+            attempts.failed_releases = attempts.failed_releases.saturating_add(1);
+        }
+        Err(error)
     }
 
     /// Returns the packet IDs of the outgoing session's unfinished QoS 2 messages, oldest first.

@@ -25,10 +25,21 @@ pub(super) struct Record {
     has_unique_id: bool,
     /// The filters that may be subscribed at the remote broker, oldest first.
     pub(super) filters: Vec<String>,
-    /// Whether the bridge sends below QoS 2, and so has no open QoS 2 handshake at the remote broker.
     /// Releases that lack this field ignore or remove it, which only repeats some PUBRELs.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_downgraded: bool,
+    pub(super) qos_2: Qos2Use,
+}
+
+/// Whether the outgoing direction has used QoS 2 in its remote session.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Qos2Use {
+    /// The bridge may have sent at QoS 2, and the remote broker may not support that.
+    #[default]
+    Possible,
+    /// The remote broker has accepted a QoS 2 message.
+    Confirmed,
+    /// The bridge sends below QoS 2, and has nothing to release.
+    Off,
 }
 
 impl Record {
@@ -70,16 +81,16 @@ impl Record {
         .await
     }
 
-    /// Stores whether the bridge sends below QoS 2.
-    pub(super) async fn set_downgraded(
+    /// Stores whether the outgoing direction has used QoS 2.
+    pub(super) async fn set_qos_2(
         broker: &Broker,
         bridge: &BridgeConfig,
-        is_downgraded: bool,
+        qos_2: Qos2Use,
     ) -> Result<(), BridgeError> {
-        Self::change(&broker.cluster, bridge, |record| {
-            record.is_downgraded = is_downgraded;
-        })
-        .await
+        if Self::read(&broker.cluster, bridge).qos_2 == qos_2 {
+            return Ok(());
+        }
+        Self::change(&broker.cluster, bridge, |record| record.qos_2 = qos_2).await
     }
 
     /// Returns whether both directions use one connection to the remote broker. Before MQTT 5.0,

@@ -12,6 +12,7 @@ use super::client::{KEEP_ALIVE_S, Link, incoming_bytes_max};
 use super::error::{BridgeError, Side};
 use super::forwarder::{Forwarder, Output, unexpected};
 use super::legs::{Inbound, Leg, Outbound};
+use super::record::{Qos2Use, Record};
 use super::remote::Remote;
 use crate::api::bridges::BridgeState;
 use crate::broker::Broker;
@@ -37,6 +38,8 @@ pub(super) struct Relay<'a> {
     last_ping: Option<Instant>,
     /// The bridge's `response_timeout`.
     response_timeout: Duration,
+    /// Whether the remote broker has accepted a QoS 2 message on this connection.
+    has_confirmed_qos_2: bool,
 }
 
 impl<'a> Relay<'a> {
@@ -48,6 +51,7 @@ impl<'a> Relay<'a> {
             inbound: None,
             outbound: None,
             last_ping: Some(Instant::now()),
+            has_confirmed_qos_2: false,
         }
     }
 
@@ -176,6 +180,13 @@ impl<'a> Relay<'a> {
                 Err(unexpected(Side::Target, &packet).of_remote())
             }
             (Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_), _, Some(outbound)) => {
+                let accepts_qos_2 =
+                    matches!(&packet, Packet::Pubrec(it) if !it.reason_code.is_error());
+                if accepts_qos_2 && !self.has_confirmed_qos_2 {
+                    let bridge = &outbound.leg.task.bridge;
+                    Record::set_qos_2(self.broker, bridge, Qos2Use::Confirmed).await?;
+                    self.has_confirmed_qos_2 = true;
+                }
                 let outputs = outbound
                     .leg
                     .forwarder
