@@ -43,7 +43,7 @@ use self::forgotten::OpenHandshakes;
 use self::forwarder::{Forwarder, Mapping};
 use self::legs::{Inbound, Leg, Outbound};
 use self::poison::Suspicion;
-use self::record::Record;
+use self::record::{Qos2Use, Record};
 use self::relay::Relay;
 use self::remote::Remote;
 use self::retained::{Resend, Versions};
@@ -73,11 +73,6 @@ struct BridgeTask {
     client_id: ClientId,
 }
 
-/// After this many failures to release its packet IDs, a restored bridge that receives nothing starts a
-/// new remote session, and a bridge below QoS 2 continues without the release. Some brokers close the
-/// connection when they get an unknown PUBREL.
-const FAILED_RELEASES_MAX: u32 = 3;
-
 /// What one connection attempt passes on to the next.
 #[derive(Debug, Default)]
 struct Attempts {
@@ -89,7 +84,7 @@ struct Attempts {
     suspicion: Suspicion,
     /// Consecutive connections that ended right after retained messages were sent again.
     failed_resends: u32,
-    /// Connections that ended while the remote session's packet IDs were being released.
+    /// Failed attempts to release the open handshakes after the maximum QoS was lowered.
     failed_releases: u32,
     /// The retained messages that the remote broker is known to have received.
     confirmed: Versions,
@@ -288,26 +283,25 @@ impl BridgeTask {
             record.shares_connection(bridge) && bridge.topics_going(Direction::In).next().is_some();
         // A restore or a recovery has forgotten the handshakes that were open.
         let is_restored = self.has_restored_queue();
-        let cannot_release = is_restored && attempts.failed_releases >= FAILED_RELEASES_MAX;
-        let clean_start = (is_new || cannot_release) && !receives;
+        let clean_start = is_new && !receives;
         let client_id = record.remote_client_id(bridge, self.direction);
         let mut connect = remote::connect_packet(bridge, &client_id, clean_start)?;
         connect.receive_maximum = client::remote_window(&self.broker.config);
         let mut remote = Remote::open(bridge, connect, &mut attempts.url).await?;
         // Only QoS 2 leaves packet identifiers behind.
-        let has_qos_2 = bridge
+        let sends_qos_2 = bridge
             .topics_going(Direction::Out)
             .any(|it| it.qos == Qos::ExactlyOnce)
             && remote.limits(bridge).max_qos == Qos::ExactlyOnce;
+        let has_qos_2 = sends_qos_2 || record.qos_2 == Qos2Use::Confirmed;
         let has_unknown_ids = (is_new || is_restored) && !clean_start;
         if has_unknown_ids && has_qos_2 && remote.link.connack.session_present {
             let released = remote.link.release_all().await;
             if released.is_err() {
-                attempts.failed_releases = attempts.failed_releases.saturating_add(1);
                 tracing::warn!(
                     bridge = %bridge.name,
                     "failed to release the packet IDs of the remote session; if this keeps failing, \
-                     send at QoS 1, or remove exact_client_id"
+                     delete that session or change the client ID of the bridge"
                 );
             }
             released?;

@@ -204,8 +204,8 @@ async fn a_bridge_releases_its_open_handshakes_once_when_its_max_qos_is_lowered(
 }
 
 #[tokio::test]
-async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_that_rejects_pubrel() {
-    let name = "a_lowered_max_qos_gets_a_bridge_past_a_broker_that_rejects_pubrel";
+async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_without_qos_2() {
+    let name = "a_lowered_max_qos_gets_a_bridge_past_a_broker_without_qos_2";
     let (_site, listener, _) = lower_max_qos(name, false).await;
     for _ in 0..3 {
         let mut remote = Remote::accept(&listener, true).await;
@@ -213,21 +213,6 @@ async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_that_rejects_pubrel() {
     }
     let mut remote = Remote::accept(&listener, true).await;
     assert_eq!(remote.message().await.payload, "first");
-}
-
-#[tokio::test]
-#[ignore = "make test-full"]
-async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_that_ignores_pubrel() {
-    let name = "a_lowered_max_qos_gets_a_bridge_past_a_broker_that_ignores_pubrel";
-    let (_site, listener, _) = lower_max_qos(name, true).await;
-    for _ in 0..3 {
-        let mut remote = Remote::accept(&listener, true).await;
-        remote.wait_for(PacketType::Pubrel).await;
-        remote.wait_for(PacketType::Pingreq).await;
-        remote.send(&Packet::Pingresp).await;
-    }
-    let mut remote = Remote::accept(&listener, true).await;
-    assert_eq!(remote.message().await.payload, "second");
 }
 
 /// Mosquitto does not save the session of a connection with Clean Start.
@@ -251,8 +236,8 @@ async fn a_new_bridge_forwards_on_a_connection_without_clean_start() {
 }
 
 #[tokio::test]
-async fn a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_packet_ids() {
-    let name = "a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_packet_ids";
+async fn a_restored_bridge_keeps_its_remote_session_until_it_has_released_its_packet_ids() {
+    let name = "a_restored_bridge_keeps_its_remote_session_until_it_has_released_its_packet_ids";
     let (mut site, listener) = start(name, "t out 2").await;
     let _first = Remote::accept(&listener, false).await;
     wait_state(&site, "connected").await;
@@ -266,14 +251,15 @@ async fn a_restored_bridge_starts_a_new_session_only_if_it_cannot_release_its_pa
     // With another topic, the bridge opens its local session before the remote one.
     site.reconfigure(1, |text| text.replace("t out 2", "t/# out 2"));
     site.restore(&backup).await;
-    for _ in 0..3 {
+    for _ in 0..4 {
         let mut remote = Remote::accept(&listener, true).await;
         assert!(!remote.has_clean_start);
         let first = remote.wait_for(PacketType::Pubrel).await;
         assert_eq!(first, Packet::Pubrel(Ack::success(PacketId::MIN)));
     }
-    Remote::accept(&listener, true).await;
-    assert!(Remote::accept(&listener, false).await.has_clean_start);
+    // An operator has deleted the remote session.
+    let _last = Remote::accept(&listener, false).await;
+    wait_state(&site, "connected").await;
 }
 
 #[tokio::test]

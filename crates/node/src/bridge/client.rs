@@ -269,18 +269,6 @@ impl Link {
         Ok(())
     }
 
-    /// Returns whether the connection still works. Other packets are discarded, so the caller must then
-    /// close the connection.
-    pub(super) async fn responds_to_ping(&mut self) -> bool {
-        let response = async {
-            self.outgoing.enqueue(&Packet::Pingreq)?;
-            self.outgoing.flush().await?;
-            while self.incoming.read().await? != Packet::Pingresp {}
-            Ok::<(), BridgeError>(())
-        };
-        matches!(timeout(CONNACK_TIMEOUT, response).await, Ok(Ok(())))
-    }
-
     /// Sends DISCONNECT, and discards the input until the broker closes the connection. Closing with unread
     /// input would reset the connection, and the broker could then miss the last acknowledgements.
     pub(super) async fn disconnect(&mut self) {

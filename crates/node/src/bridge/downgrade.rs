@@ -9,7 +9,10 @@ use session::DeliveryPhase;
 use super::error::BridgeError;
 use super::record::{Qos2Use, Record};
 use super::remote::Remote;
-use super::{Attempts, BridgeTask, FAILED_RELEASES_MAX};
+use super::{Attempts, BridgeTask};
+
+/// After this many failed releases, a broker that is not known to support QoS 2 is assumed not to.
+const FAILED_RELEASES_MAX: u32 = 3;
 
 impl BridgeTask {
     /// Records whether this connection forwards below QoS 2, after releasing what earlier connections
@@ -38,7 +41,7 @@ impl BridgeTask {
         Ok(())
     }
 
-    /// Sends PUBREL for the QoS 2 messages in flight, unless the remote broker has refused too often.
+    /// Sends PUBREL for the QoS 2 messages in flight, unless the remote broker seems to lack QoS 2.
     async fn release_in_flight(
         &self,
         remote: &mut Remote,
@@ -46,7 +49,7 @@ impl BridgeTask {
         attempts: &mut Attempts,
     ) -> Result<(), BridgeError> {
         let packet_ids = self.qos_2_in_flight();
-        if attempts.failed_releases >= FAILED_RELEASES_MAX {
+        if earlier != Qos2Use::Confirmed && attempts.failed_releases >= FAILED_RELEASES_MAX {
             tracing::warn!(
                 bridge = %self.bridge.name,
                 messages = packet_ids.len(),
@@ -55,14 +58,11 @@ impl BridgeTask {
             );
             return Ok(());
         }
-        let Err(error) = remote.link.release(&packet_ids).await else {
-            return Ok(());
-        };
-        // If the broker supports QoS 2, a broken connection is no refusal.
-        if earlier != Qos2Use::Confirmed || remote.link.responds_to_ping().await {
+        let released = remote.link.release(&packet_ids).await;
+        if released.is_err() {
             attempts.failed_releases = attempts.failed_releases.saturating_add(1);
         }
-        Err(error)
+        released
     }
 
     /// Returns the packet IDs of the outgoing session's unfinished QoS 2 messages, oldest first.
