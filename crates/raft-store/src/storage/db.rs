@@ -39,6 +39,7 @@ use crate::storage::error::{StoreError, is_damage};
 
 mod damage;
 mod log;
+mod manifest;
 mod packed;
 mod read_only;
 mod state;

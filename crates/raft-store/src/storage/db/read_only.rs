@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rocksdb::{ColumnFamilyDescriptor, DB, DEFAULT_COLUMN_FAMILY_NAME, Options};
 
-use super::open_error;
+use super::{manifest, open_error};
 use crate::storage::error::StoreError;
 use crate::storage::wal;
 
@@ -52,6 +52,7 @@ fn file_names(directory: &Path) -> io::Result<Vec<String>> {
 /// Opens an existing database, checks that each table has the size that the manifest records, and replays the write-ahead
 /// log into memory.
 pub(super) fn open(path: &Path, options: &Options) -> Result<DB, StoreError> {
+    check_manifest(path)?;
     let mut options = options.clone();
     options.create_if_missing(false);
     // Without a list of column families, RocksDB may choose its reader for compacted databases, which
@@ -65,6 +66,21 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<DB, StoreError> {
         check_size(path, table.name.trim_start_matches('/'), table.size)?;
     }
     Ok(db)
+}
+
+/// A file that cannot be read passes this check, because RocksDB reports that file.
+fn check_manifest(directory: &Path) -> Result<(), StoreError> {
+    let Ok(current) = fs::read_to_string(directory.join(CURRENT)) else {
+        return Ok(());
+    };
+    let name = current.trim_end();
+    if let Ok(true) = manifest::has_recyclable_record(&directory.join(name)) {
+        return Err(StoreError::Damaged {
+            path: directory.to_owned(),
+            reason: format!("the file {name} has a record with an invalid type"),
+        });
+    }
+    Ok(())
 }
 
 fn check_size(directory: &Path, name: &str, expected: usize) -> Result<(), StoreError> {
@@ -82,6 +98,34 @@ fn check_size(directory: &Path, name: &str, expected: usize) -> Result<(), Store
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Creates a database with one table, and returns its manifest, which contains the key twice.
+    fn manifest_with_key(directory: &Path, key: &[u8]) -> std::path::PathBuf {
+        let db = DB::open_default(directory).unwrap();
+        db.put(key, []).unwrap();
+        db.flush().unwrap();
+        directory.join(fs::read_to_string(directory.join(CURRENT)).unwrap().trim())
+    }
+
+    #[test]
+    fn every_wrong_record_type_in_a_manifest_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = manifest_with_key(directory.path(), &[5; 20_000]);
+        let open = || open(directory.path(), &Options::default());
+        open().unwrap();
+        let content = fs::read(&path).unwrap();
+        let second_record = 7 + usize::from(u16::from_le_bytes([content[4], content[5]]));
+        let second_block = 32 * 1024;
+        for position in [second_record + 6, second_block + 6] {
+            for record_type in (1..=u8::MAX).filter(|it| *it != content[position]) {
+                let mut damaged = content.clone();
+                damaged[position] = record_type;
+                fs::write(&path, damaged).unwrap();
+                let is_reported = matches!(open(), Err(StoreError::Damaged { .. }));
+                assert!(is_reported, "type {record_type} at {position}");
+            }
+        }
+    }
 
     #[test]
     fn a_missing_or_short_table_is_found_among_more_than_may_be_open() {
