@@ -1,5 +1,6 @@
 //! Bridges and imports from other brokers.
 
+mod bridge_backlogs;
 mod bridge_outages;
 mod bridge_quotas;
 mod bridge_remotes;

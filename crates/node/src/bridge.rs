@@ -21,6 +21,7 @@ mod lifetime;
 mod local_session;
 mod marks;
 mod poison;
+mod postponed;
 mod queue;
 mod record;
 mod relay;
@@ -247,6 +248,11 @@ impl BridgeTask {
             task.settle_max_qos(&mut relay.remote, is_new, attempts)
                 .await?;
         }
+        // The steps above have stored their results, so the next connection does not wait for them again.
+        if relay.remote.link.has_overflowed() {
+            relay.remote.link.disconnect().await;
+            return Err(BridgeError::TooManyWaiting);
+        }
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");
         let Err(error) = relay.run().await;
@@ -288,6 +294,9 @@ impl BridgeTask {
         let mut connect = remote::connect_packet(bridge, &client_id, clean_start)?;
         connect.receive_maximum = client::remote_window(&self.broker.config);
         let mut remote = Remote::open(bridge, connect, &mut attempts.url).await?;
+        remote
+            .link
+            .limit_postponed(client::incoming_bytes_max(&self.broker.config));
         // Only QoS 2 leaves packet identifiers behind.
         let sends_qos_2 = bridge
             .topics_going(Direction::Out)
@@ -301,7 +310,7 @@ impl BridgeTask {
                 tracing::warn!(
                     bridge = %bridge.name,
                     "failed to release the packet IDs of the remote session; if this keeps failing, \
-                     delete that session or change the client ID of the bridge"
+                     see 'A broker that does not respond to PUBREL' in the manual"
                 );
             }
             released?;

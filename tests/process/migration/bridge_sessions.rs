@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 use codec::{
     Ack, Connack, Decoder, Limits, Packet, PacketId, PacketType, ProtocolVersion, Publish, Qos,
+    ReasonCode, Suback,
 };
 use testkit::{Cluster, ClusterOptions, wait_until, wire};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,7 +19,7 @@ use crate::harness::exchange::{Sent, take_up_to, texts};
 const V5: ProtocolVersion = ProtocolVersion::V5;
 
 /// The remote broker's end of one connection.
-struct Remote {
+pub(super) struct Remote {
     stream: TcpStream,
     input: BytesMut,
     decoder: Decoder,
@@ -26,7 +27,7 @@ struct Remote {
 }
 
 impl Remote {
-    async fn accept(listener: &TcpListener, session_present: bool) -> Self {
+    pub(super) async fn accept(listener: &TcpListener, session_present: bool) -> Self {
         let (stream, _) = timeout(IN_TIME, listener.accept()).await.unwrap().unwrap();
         let decoder = Decoder::from_client(Limits::default());
         let mut remote = Self {
@@ -45,14 +46,14 @@ impl Remote {
         remote
     }
 
-    async fn send(&mut self, packet: &Packet) {
+    pub(super) async fn send(&mut self, packet: &Packet) {
         self.stream
             .write_all(&wire::encode(packet, V5))
             .await
             .unwrap();
     }
 
-    async fn message(&mut self) -> Publish {
+    pub(super) async fn message(&mut self) -> Publish {
         let Packet::Publish(publish) = self.wait_for(PacketType::Publish).await else {
             unreachable!()
         };
@@ -60,15 +61,47 @@ impl Remote {
     }
 
     /// Returns the next packet of a type, and ignores the others.
-    async fn wait_for(&mut self, wanted: PacketType) -> Packet {
+    pub(super) async fn wait_for(&mut self, wanted: PacketType) -> Packet {
+        while let Some(packet) = self.next().await {
+            if packet.packet_type() == wanted {
+                return packet;
+            }
+        }
+        panic!("no {wanted:?} before the connection ended");
+    }
+
+    /// Returns the next packet, or `None` at the end of the connection.
+    pub(super) async fn next(&mut self) -> Option<Packet> {
         loop {
-            while let Some(packet) = self.decoder.decode(&mut self.input).unwrap() {
-                if packet.packet_type() == wanted {
-                    return packet;
-                }
+            if let Some(packet) = self.decoder.decode(&mut self.input).unwrap() {
+                return Some(packet);
             }
             let read = timeout(IN_TIME, self.stream.read_buf(&mut self.input)).await;
-            assert!(matches!(read, Ok(Ok(1..))), "no {wanted:?}: {read:?}");
+            if read.expect("the bridge is silent").ok()? == 0 {
+                return None;
+            }
+        }
+    }
+
+    pub(super) async fn grant_subscription(&mut self) {
+        let Packet::Subscribe(subscribe) = self.wait_for(PacketType::Subscribe).await else {
+            unreachable!()
+        };
+        let suback = Suback {
+            packet_id: subscribe.packet_id,
+            reason_string: None,
+            user_properties: Vec::new(),
+            reason_codes: vec![ReasonCode::GrantedQos1],
+        };
+        self.send(&Packet::Suback(suback)).await;
+    }
+
+    /// Responds only to PINGREQ, until the connection ends.
+    pub(super) async fn answer_pings(mut self) {
+        while let Some(packet) = self.next().await {
+            if packet == Packet::Pingreq {
+                self.send(&Packet::Pingresp).await;
+            }
         }
     }
 }

@@ -1,26 +1,29 @@
 //! The MQTT client connection of a bridge to either of its brokers.
 
-use std::collections::VecDeque;
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use codec::{
-    Ack, Connack, Connect, Decoder, Disconnect, Limits, Packet, PacketId, ProtocolVersion, Qos,
-    ReasonCode, TopicFilter, Unsubscribe, Utf8, encode,
+    Ack, Connack, Connect, Decoder, Disconnect, Limits, Packet, PacketId, PacketType,
+    ProtocolVersion, Qos, ReasonCode, TopicFilter, Unsubscribe, Utf8, encode,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf, copy, sink, split};
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 
 use super::error::BridgeError;
 use super::forgotten::RESEND_TIMEOUT;
 use super::forwarder::TargetLimits;
 use super::invalid;
+use super::postponed::Postponed;
 use super::requests::Requests;
 use crate::config::Config;
 use crate::transport::dial::{PACKET_BYTES_MAX, Stream};
 
-pub(super) const KEEP_ALIVE_S: u16 = 60;
+const KEEP_ALIVE_S: u16 = 60;
+/// How often a bridge checks its timeouts.
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// The Session Expiry Interval that means no expiry (section 3.1.2.11.2).
 pub(super) const NEVER_EXPIRES: u32 = u32::MAX;
 /// The maximum number of messages in flight, unless the target broker sets its own.
@@ -78,7 +81,9 @@ struct Incoming {
     input: BytesMut,
     decoder: Decoder,
     /// Packets that arrived while the link waited for a response.
-    postponed: VecDeque<Packet>,
+    postponed: Postponed,
+    /// The pings of a finished [`Link::exchange`] whose responses are still to be skipped.
+    obsolete_pings: usize,
     last_received: Instant,
 }
 
@@ -121,7 +126,8 @@ impl Link {
             reader,
             input: BytesMut::new(),
             decoder: Decoder::from_server(version, limits),
-            postponed: VecDeque::new(),
+            postponed: Postponed::default(),
+            obsolete_pings: 0,
             last_received: Instant::now(),
         };
         let mut outgoing = Outgoing {
@@ -160,7 +166,7 @@ impl Link {
         })
     }
 
-    /// Sends a SUBSCRIBE or an UNSUBSCRIBE, and returns the codes of the response.
+    /// Sends a SUBSCRIBE or an UNSUBSCRIBE to this node, and returns the codes of the response.
     ///
     /// # Errors
     /// The connection fails.
@@ -178,7 +184,7 @@ impl Link {
             if let Packet::Unsuback(unsuback) = packet {
                 return Ok(unsuback.reason_codes);
             }
-            self.incoming.postponed.push_back(packet);
+            self.incoming.postponed.push(packet);
         }
     }
 
@@ -190,7 +196,7 @@ impl Link {
     /// # Errors
     /// The connection fails, or the broker does not respond in time.
     pub(super) async fn verify_session(&mut self) -> Result<(), BridgeError> {
-        if !self.connack.session_present {
+        if !self.connack.session_present || !self.incoming.postponed.is_empty() {
             return Ok(());
         }
         let first = if let Ok(packet) = timeout(RESEND_TIMEOUT, self.incoming.next()).await {
@@ -204,7 +210,7 @@ impl Link {
         if first == Packet::Pingresp {
             self.connack.session_present = false;
         } else {
-            self.incoming.postponed.push_front(first);
+            self.incoming.postponed.push(first);
         }
         Ok(())
     }
@@ -223,8 +229,7 @@ impl Link {
                 user_properties: Vec::new(),
                 filters: vec![filter],
             });
-            let response = timeout(CONNACK_TIMEOUT, self.request(&unsubscribe)).await;
-            response.map_err(|_elapsed| BridgeError::KeepAliveTimeout)??;
+            self.exchange(&[unsubscribe], PacketType::Unsuback).await?;
         }
         Ok(())
     }
@@ -245,28 +250,76 @@ impl Link {
     /// The connection fails, or the broker does not respond in time.
     pub(super) async fn release(&mut self, packet_ids: &[PacketId]) -> Result<(), BridgeError> {
         for packet_ids in packet_ids.chunks(WINDOW.into()) {
-            for packet_id in packet_ids {
-                self.outgoing
-                    .enqueue(&Packet::Pubrel(Ack::success(*packet_id)))?;
-            }
-            let released = async {
-                self.outgoing.flush().await?;
-                let mut pending = packet_ids.len();
-                while pending > 0 {
-                    let packet = self.incoming.read().await?;
-                    if matches!(&packet, Packet::Pubcomp(ack) if packet_ids.contains(&ack.packet_id))
-                    {
-                        pending -= 1;
-                    } else {
-                        self.incoming.postponed.push_back(packet);
-                    }
-                }
-                Ok::<(), BridgeError>(())
-            };
-            let released = timeout(CONNACK_TIMEOUT, released).await;
-            released.map_err(|_elapsed| BridgeError::KeepAliveTimeout)??;
+            let pubrel = |packet_id: &PacketId| Packet::Pubrel(Ack::success(*packet_id));
+            let packets: Vec<Packet> = packet_ids.iter().map(pubrel).collect();
+            self.exchange(&packets, PacketType::Pubcomp).await?;
         }
         Ok(())
+    }
+
+    /// Sends requests, and waits for a `response` to each. The responses can be behind a backlog of
+    /// messages on a slow link, so the total time is not limited.
+    ///
+    /// # Errors
+    /// The connection fails, or the broker is silent, or has read and ignored a request.
+    async fn exchange(
+        &mut self,
+        packets: &[Packet],
+        response: PacketType,
+    ) -> Result<(), BridgeError> {
+        let mut requests = Requests::default();
+        for packet in packets {
+            requests.on_sent(packet);
+            self.outgoing.enqueue(packet)?;
+        }
+        self.incoming.last_received = Instant::now();
+        let mut tick = interval(TICK_INTERVAL);
+        while !requests.is_empty() {
+            tokio::select! {
+                packet = self.incoming.read() => {
+                    let packet = packet?;
+                    let may_respond = packet.packet_type() == response || packet == Packet::Pingresp;
+                    let is_response = may_respond && requests.on_received(&packet);
+                    if !is_response {
+                        self.incoming.postponed.push(packet);
+                    }
+                }
+                written = self.outgoing.flush(), if self.outgoing.needs_flush => written?,
+                _ = tick.tick() => {
+                    let is_ignored = requests.overdue(PING_INTERVAL, Instant::now()).is_some();
+                    if is_ignored || self.silent_for() >= CONNACK_TIMEOUT {
+                        return Err(BridgeError::KeepAliveTimeout);
+                    }
+                    if self.unused_for() >= self.ping_interval() {
+                        requests.on_sent(&Packet::Pingreq);
+                        self.outgoing.enqueue(&Packet::Pingreq)?;
+                    }
+                }
+            }
+        }
+        self.incoming.obsolete_pings += requests.open_pings();
+        Ok(())
+    }
+
+    /// Limits the memory of the packets that arrive while the link waits for a response.
+    pub(super) fn limit_postponed(&mut self, bytes_max: u64) {
+        self.incoming.postponed.set_limit(bytes_max);
+    }
+
+    /// Returns whether that limit has discarded packets, which only a new connection receives again.
+    pub(super) fn has_overflowed(&self) -> bool {
+        self.incoming.postponed.has_overflowed()
+    }
+
+    /// Returns how often to send PINGREQ. A broker may require a shorter keep alive than the bridge
+    /// requested [MQTT-3.2.2-21].
+    pub(super) fn ping_interval(&self) -> Duration {
+        let required = self
+            .connack
+            .server_keep_alive
+            .filter(|seconds| *seconds > 0);
+        let keep_alive = Duration::from_secs(required.unwrap_or(KEEP_ALIVE_S).into());
+        PING_INTERVAL.min(keep_alive / 3)
     }
 
     /// Sends DISCONNECT, and discards the input until the broker closes the connection. Closing with unread
@@ -297,7 +350,11 @@ impl Link {
             requests.on_paused();
         }
         tokio::select! {
-            packet = incoming.next(), if may_read => packet.inspect(|it| requests.on_received(it)).map(Some),
+            packet = incoming.next(), if may_read => {
+                let packet = packet?;
+                requests.on_received(&packet);
+                Ok(Some(packet))
+            }
             written = outgoing.flush(), if outgoing.needs_flush => written.map(|()| None),
             else => std::future::pending().await,
         }
@@ -346,7 +403,7 @@ impl Link {
 impl Incoming {
     /// Reads the next packet. Cancel-safe.
     async fn next(&mut self) -> Result<Packet, BridgeError> {
-        match self.postponed.pop_front() {
+        match self.postponed.pop() {
             Some(packet) => Ok(packet),
             None => self.read().await,
         }
@@ -367,6 +424,10 @@ impl Incoming {
     async fn read(&mut self) -> Result<Packet, BridgeError> {
         loop {
             if let Some(packet) = invalid::decode(&mut self.decoder, &mut self.input)? {
+                if packet == Packet::Pingresp && self.obsolete_pings > 0 {
+                    self.obsolete_pings -= 1;
+                    continue;
+                }
                 return Ok(packet);
             }
             if self.reader.read_buf(&mut self.input).await? == 0 {

@@ -25,7 +25,8 @@ pub(super) struct Record {
     has_unique_id: bool,
     /// The filters that may be subscribed at the remote broker, oldest first.
     pub(super) filters: Vec<String>,
-    /// Releases that lack this field ignore or remove it, which only repeats some PUBRELs.
+    /// Version 0.2.0 removes this field or leaves it unchanged. After a rollback, a stale `Off` skips
+    /// the release of open handshakes, unless the bridge first connects at QoS 2.
     pub(super) qos_2: Qos2Use,
 }
 

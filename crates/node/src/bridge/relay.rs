@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use codec::{Ack, Packet, Qos};
 use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 
-use super::client::{KEEP_ALIVE_S, Link, incoming_bytes_max};
+use super::client::{Link, TICK_INTERVAL, incoming_bytes_max};
 use super::error::{BridgeError, Side};
 use super::forwarder::{Forwarder, Output, unexpected};
 use super::legs::{Inbound, Leg, Outbound};
@@ -18,8 +18,6 @@ use crate::api::bridges::BridgeState;
 use crate::broker::Broker;
 use crate::connectors::bridges::DropCause;
 
-const TICK_INTERVAL: Duration = Duration::from_millis(500);
-const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// A remote broker that sends nothing for this long is reported as not responding.
 const STALLED_AFTER: Duration = Duration::from_secs(25);
 /// A broker that sends nothing for this long is considered down. A large message on a slow link
@@ -305,16 +303,10 @@ impl<'a> Relay<'a> {
         if links.iter().any(|link| link.silent_for() > IDLE_TIMEOUT) {
             return Err(BridgeError::KeepAliveTimeout);
         }
-        // A broker may require a shorter keep alive than the bridge requested [MQTT-3.2.2-21].
-        let required = links
+        let interval = links
             .iter()
-            .filter_map(|link| link.connack.server_keep_alive);
-        let keep_alive_s = required
-            .filter(|seconds| *seconds > 0)
-            .fold(KEEP_ALIVE_S, u16::min);
-        let interval = PING_INTERVAL
-            .min(self.response_timeout)
-            .min(Duration::from_secs(keep_alive_s.into()) / 3);
+            .map(|link| link.ping_interval())
+            .fold(self.response_timeout, Duration::min);
         if self.last_ping.is_none_or(|last| last.elapsed() >= interval) {
             self.last_ping = Some(Instant::now());
             for link in links {

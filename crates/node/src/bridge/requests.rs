@@ -45,22 +45,40 @@ impl Requests {
         }
     }
 
-    pub(super) fn on_received(&mut self, packet: &Packet) {
+    /// Returns whether the packet is the response to an open request or ping.
+    pub(super) fn on_received(&mut self, packet: &Packet) -> bool {
         match packet {
             Packet::Puback(ack) | Packet::Pubrec(ack) | Packet::Pubcomp(ack) => {
                 self.remove(ack.packet_id)
             }
             Packet::Suback(suback) => self.remove(suback.packet_id),
             Packet::Unsuback(unsuback) => self.remove(unsuback.packet_id),
-            Packet::Pingresp => self.read = self.pings.pop_front().unwrap_or(self.read),
-            _ => {}
+            Packet::Pingresp => {
+                let Some(read) = self.pings.pop_front() else {
+                    return false;
+                };
+                self.read = read;
+                true
+            }
+            _ => false,
         }
     }
 
-    fn remove(&mut self, packet_id: PacketId) {
-        if let Some(number) = self.numbers.remove(&packet_id) {
-            self.pending.remove(&number);
-        }
+    fn remove(&mut self, packet_id: PacketId) -> bool {
+        let Some(number) = self.numbers.remove(&packet_id) else {
+            return false;
+        };
+        self.pending.remove(&number);
+        true
+    }
+
+    /// Returns whether every request, apart from the pings, has its response.
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub(super) fn open_pings(&self) -> usize {
+        self.pings.len()
     }
 
     /// Restarts the wait, because the bridge is not reading the responses.
@@ -101,7 +119,9 @@ mod tests {
         }
         requests.on_sent(&Packet::Pingreq);
         let mut after = |packet: Option<Packet>, timeouts: u32| {
-            packet.iter().for_each(|it| requests.on_received(it));
+            if let Some(packet) = &packet {
+                requests.on_received(packet);
+            }
             requests.overdue(TIMEOUT, start + TIMEOUT * timeouts)
         };
         assert_eq!(

@@ -1,0 +1,144 @@
+//! A bridge that must release packet IDs while the remote broker sends a backlog.
+
+use std::time::Duration;
+
+use codec::{Ack, Packet, PacketId, PacketType, Qos};
+use testkit::{Cluster, ClusterOptions};
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+use super::bridge_outages::single;
+use super::bridge_remotes::client;
+use super::bridge_sessions::Remote;
+use crate::cli::commands::ask;
+use crate::harness::exchange::{Sent, take_up_to, texts};
+
+/// Starts a node whose bridge can hold 20 MiB, and leaves an outgoing QoS 2 handshake open.
+async fn start(name: &'static str) -> (Cluster, TcpListener, Remote) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("mqtt://{}", listener.local_addr().unwrap());
+    let options = ClusterOptions {
+        auth: format!(
+            "[[bridge]]\nname = \"m\"\nurl = {url:?}\nexact_client_id = \"site\"\n\
+             topics = [\"up out 2\", \"down in 1\"]"
+        ),
+        limits: "buffers_max_bytes = \"5MiB\"",
+        ..single()
+    };
+    let site = Cluster::start(name, options).await;
+    let mut remote = Remote::accept(&listener, false).await;
+    remote.grant_subscription().await;
+    let mut source = client(site.mqtt(1), "source").await;
+    Sent::new("up", "x", Qos::ExactlyOnce)
+        .publish(&mut source, 1)
+        .await;
+    let ack = Ack::success(remote.message().await.packet_id.unwrap());
+    remote.send(&Packet::Pubrec(ack)).await;
+    remote.wait_for(PacketType::Pubrel).await;
+    (site, listener, remote)
+}
+
+fn lower_max_qos(site: &mut Cluster) {
+    site.kill_all();
+    site.reconfigure(1, |text| {
+        text.replace("exact_client_id", "max_qos = 1\nexact_client_id")
+    });
+}
+
+async fn next_release(remote: &mut Remote) -> Ack {
+    let Packet::Pubrel(ack) = remote.wait_for(PacketType::Pubrel).await else {
+        unreachable!()
+    };
+    ack
+}
+
+/// Sends 30 MB before the responses to `releases` PUBRELs. The bridge must reconnect and then forward.
+async fn overflow(site: &Cluster, listener: &TcpListener, releases: u16) {
+    let mut inside = client(site.mqtt(1), "inside").await;
+    inside.subscribe("down", Qos::AtLeastOnce).await;
+    let mut remote = Remote::accept(listener, true).await;
+    let large = Sent::new("down", "x".repeat(100_000), Qos::AtLeastOnce);
+    for packet_id in 1..=300 {
+        remote.send(&large.packet(packet_id, false)).await;
+    }
+    for _ in 0..releases {
+        let ack = next_release(&mut remote).await;
+        remote.send(&Packet::Pubcomp(ack)).await;
+    }
+    let mut packet = remote.next().await.unwrap();
+    while packet == Packet::Pingreq {
+        packet = remote.next().await.unwrap();
+    }
+    assert_eq!(packet.packet_type(), PacketType::Disconnect);
+    drop(remote);
+
+    // This connection responds to no PUBREL, so a second release would hold the message back.
+    let mut remote = Remote::accept(listener, true).await;
+    let resent = Sent::new("down", "resent", Qos::AtLeastOnce);
+    remote.send(&resent.packet(1, true)).await;
+    assert_eq!(texts(&take_up_to(&mut inside, "resent").await), ["resent"]);
+}
+
+#[tokio::test]
+async fn a_bridge_with_a_lowered_qos_leaves_a_large_backlog_for_its_next_connection() {
+    let name = "a_bridge_with_a_lowered_qos_leaves_a_large_backlog_for_its_next_connection";
+    let (mut site, listener, _first) = start(name).await;
+    lower_max_qos(&mut site);
+    site.restart(1);
+    site.wait_ready().await;
+    overflow(&site, &listener, 1).await;
+}
+
+#[tokio::test]
+async fn a_restored_bridge_leaves_a_large_backlog_for_its_next_connection() {
+    let name = "a_restored_bridge_leaves_a_large_backlog_for_its_next_connection";
+    let (mut site, listener, _first) = start(name).await;
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup");
+    ask(
+        site.admin(1),
+        &["backup", "create", backup.to_str().unwrap()],
+    )
+    .await;
+    site.restore(&backup).await;
+    overflow(&site, &listener, u16::MAX).await;
+}
+
+#[tokio::test]
+async fn a_bridge_waits_for_a_response_behind_a_slow_backlog() {
+    let name = "a_bridge_waits_for_a_response_behind_a_slow_backlog";
+    let (mut site, listener, _first) = start(name).await;
+    lower_max_qos(&mut site);
+    site.restart(1);
+    let mut remote = Remote::accept(&listener, true).await;
+    let release = next_release(&mut remote).await;
+    // The backlog takes longer than the 20 seconds for which a broker may be silent.
+    let message = Sent::new("down", "x", Qos::AtLeastOnce);
+    for packet_id in 1..=22 {
+        remote.send(&message.packet(packet_id, false)).await;
+        sleep(Duration::from_secs(1)).await;
+    }
+    remote.wait_for(PacketType::Pingreq).await;
+    remote.send(&Packet::Pubcomp(release)).await;
+    remote.send(&Packet::Pingresp).await;
+    for packet_id in 1..=22 {
+        let expected = Ack::success(PacketId::new(packet_id).unwrap());
+        assert_eq!(
+            remote.wait_for(PacketType::Puback).await,
+            Packet::Puback(expected)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_bridge_reconnects_to_a_broker_that_answers_pings_but_ignores_a_release() {
+    let name = "a_bridge_reconnects_to_a_broker_that_answers_pings_but_ignores_a_release";
+    let (mut site, listener, _first) = start(name).await;
+    lower_max_qos(&mut site);
+    site.restart(1);
+    let mut remote = Remote::accept(&listener, true).await;
+    let ignored = next_release(&mut remote).await;
+    tokio::spawn(remote.answer_pings());
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(next_release(&mut remote).await, ignored);
+}
