@@ -104,7 +104,7 @@ impl Echoes {
         let may_have_crossed = |topic: &TopicName| {
             echo.dup
                 || self.corrections.contains(topic)
-                || forwarder.queue().topics().any(|it| it == topic)
+                || forwarder.queue().has_topic(topic)
                 || self.has_crossed(&broker.cluster, topic, &echo) != Some(false)
         };
         if !acknowledgement.is_empty() && echo.topic.as_ref().is_some_and(may_have_crossed) {
@@ -158,10 +158,9 @@ impl Echoes {
 
     /// Returns the corrections to publish in this cluster, and the acknowledgements that are due.
     pub(super) async fn resolve(&mut self, broker: &Broker, forwarder: &Forwarder) -> Vec<Output> {
-        let unfinished: BTreeSet<_> = forwarder.queue().topics().collect();
         let due = self.pending.iter().filter(|(topic, pending)| {
             pending.since.elapsed() >= ECHO_DELAY
-                && !unfinished.contains(topic)
+                && !forwarder.queue().has_topic(topic)
                 && !self.corrections.contains(topic)
         });
         let due: Vec<TopicName> = due.map(|(topic, _)| topic.clone()).collect();

@@ -20,6 +20,7 @@
 //! - A rejected message delays the acknowledgement of at most one accepted message.
 
 mod expiry;
+mod index;
 mod responses;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,6 +29,7 @@ use std::time::{Duration, Instant};
 
 use codec::{Packet, PacketId, Publish, Qos, TopicName};
 
+use self::index::Index;
 use super::lifetime::Lifetime;
 use super::poison::{Sent, Suspicion};
 
@@ -99,6 +101,8 @@ pub(super) struct Queue {
     waiting: VecDeque<QueuedMessage>,
     /// The memory of their content.
     waiting_bytes: usize,
+    /// Derived from `waiting`.
+    index: Index,
     /// The deadline and number of each waiting message that can expire.
     deadlines: BTreeSet<(Instant, u64)>,
     /// Messages without a PUBACK or PUBREC, in the order sent.
@@ -130,13 +134,6 @@ impl QueuedMessage {
 
     fn blocks_topic(&self) -> bool {
         self.rejections >= REJECTIONS_TO_DEFER && !self.publish.retain && !self.may_be_overtaken
-    }
-
-    /// Returns whether `newer` replaces its retained value.
-    fn is_replaced_by(&self, newer: &Self) -> bool {
-        self.number < newer.number
-            && self.is_superseded
-            && self.publish.topic == newer.publish.topic
     }
 
     /// Makes a rejected message an ordinary one if its retained value is obsolete.
@@ -194,15 +191,6 @@ impl Queue {
         }
     }
 
-    fn entries(&self) -> impl Iterator<Item = &QueuedMessage> {
-        self.unacknowledged.iter().chain(&self.waiting)
-    }
-
-    /// Returns whether a message is queued or unacknowledged.
-    pub(super) fn has(&self, packet_id: PacketId) -> bool {
-        self.entries().any(|it| it.has_id(packet_id))
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.in_flight.is_empty() && self.waiting.is_empty()
     }
@@ -248,11 +236,6 @@ impl Queue {
             .all(|id| id.get() < lowest)
     }
 
-    /// Returns the topics of the messages that the target has not accepted yet.
-    pub(super) fn topics(&self) -> impl Iterator<Item = &TopicName> {
-        self.entries().filter_map(|it| it.publish.topic.as_ref())
-    }
-
     pub(super) fn oldest_unacknowledged(&self) -> Option<Sent> {
         Sent::of(&self.unacknowledged.front()?.publish)
     }
@@ -281,6 +264,7 @@ impl Queue {
         self.waiting_bytes += memory_bytes(&entry.publish);
         let index = self.waiting.partition_point(|it| it.number < entry.number);
         self.superseded.add(&entry);
+        self.index.add(&entry);
         self.deadlines.extend(entry.deadline());
         self.waiting.insert(index, entry);
     }
@@ -289,6 +273,7 @@ impl Queue {
         let entry = self.waiting.remove(index)?;
         self.waiting_bytes -= memory_bytes(&entry.publish);
         self.superseded.remove(&entry);
+        self.index.remove(&entry);
         if let Some(deadline) = entry.deadline() {
             self.deadlines.remove(&deadline);
         }
@@ -308,13 +293,11 @@ impl Queue {
                 older.is_superseded = true;
                 self.superseded.add(older);
             }
-            for older in self.waiting.iter_mut().filter(is_older) {
-                older.is_superseded = true;
-                older.drop_obsolete_retain();
-                if bypasses {
-                    older.publish.retain = false;
-                }
-                self.superseded.add(older);
+            // All but the newest waiting value are superseded already.
+            let affected = if bypasses { usize::MAX } else { 1 };
+            let older = self.index.retained_before(publish.topic.as_ref(), u64::MAX);
+            for number in Vec::from_iter(older.take(affected)) {
+                self.supersede(number, bypasses);
             }
         }
         self.last_number = self.last_number.saturating_add(1);

@@ -18,6 +18,8 @@ use crate::api::bridges::BridgeState;
 use crate::broker::Broker;
 use crate::connectors::bridges::DropCause;
 
+/// After this time, the relay lets other tasks run. Packets that are already in memory never make it wait.
+const TURN: Duration = Duration::from_millis(1);
 /// A remote broker that sends nothing for this long is reported as not responding.
 const STALLED_AFTER: Duration = Duration::from_secs(25);
 /// A broker that sends nothing for this long is considered down. A large message on a slow link
@@ -61,7 +63,12 @@ impl<'a> Relay<'a> {
         self.report();
         let mut tick = interval_at((Instant::now() + TICK_INTERVAL).into(), TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut turn_began = Instant::now();
         let error = loop {
+            if turn_began.elapsed() >= TURN {
+                tokio::task::yield_now().await;
+                turn_began = Instant::now();
+            }
             if let Err(error) = self.step(&mut tick).await {
                 break error;
             }

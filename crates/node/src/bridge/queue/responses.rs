@@ -52,12 +52,11 @@ impl Queue {
                 self.is_retained_store_full = false;
             }
             // As a control message, it may have overtaken older values, which must not replace it.
-            for older in self
-                .waiting
-                .iter_mut()
-                .filter(|it| it.is_replaced_by(&entry))
-            {
-                older.publish.retain = false;
+            let older = self
+                .index
+                .retained_before(entry.publish.topic.as_ref(), entry.number);
+            for number in Vec::from_iter(older) {
+                self.supersede(number, true);
             }
         }
         self.release_acks(entry, Some(ack))
@@ -71,9 +70,7 @@ impl Queue {
         ack: Option<Packet>,
     ) -> Vec<Packet> {
         let older = if entry.publish.retain || entry.is_superseded {
-            let remaining = self.unacknowledged.iter_mut().chain(&mut self.waiting);
-            let replaced = remaining.filter(|it| it.is_replaced_by(&entry));
-            replaced.max_by_key(|it| it.number)
+            self.newest_replaced_by(&entry)
         } else {
             None
         };

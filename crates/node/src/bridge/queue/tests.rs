@@ -20,6 +20,26 @@ struct Outcome {
     attempts: usize,
 }
 
+impl Queue {
+    fn entries(&self) -> impl Iterator<Item = &QueuedMessage> {
+        self.unacknowledged.iter().chain(&self.waiting)
+    }
+
+    /// Compares the index with a search of all messages.
+    fn check_index(&self, message: &Publish) {
+        let mut rebuilt = Index::default();
+        self.waiting.iter().for_each(|it| rebuilt.add(it));
+        assert_eq!(self.index, rebuilt);
+        let packet_id = message.packet_id.unwrap();
+        assert_eq!(
+            self.has(packet_id),
+            self.entries().any(|it| it.has_id(packet_id))
+        );
+        let has_topic = self.entries().any(|it| it.publish.topic == message.topic);
+        assert_eq!(self.has_topic(message.topic.as_ref().unwrap()), has_topic);
+    }
+}
+
 impl Outcome {
     fn order(&self) -> Vec<u16> {
         self.accepted.iter().map(|(_, id, _)| *id).collect()
@@ -66,6 +86,7 @@ fn run(
                 };
                 outcome.acknowledged.push(ack.packet_id.get());
             }
+            queue.check_index(&message);
             // After a reconnect, the source repeats an unsettled value, and must end on the newest one.
             let value = |id: u16| Some(messages[usize::from(id) - 1]).filter(|it| it.1);
             let unsettled = queue.entries().filter_map(|it| it.publish.packet_id);
@@ -323,7 +344,7 @@ proptest! {
                 queue.on_completed(id);
                 let (index, topic) = (usize::from(id.get()) - 1, message.topic.unwrap());
                 if !topics[index + 1..].contains(&topics[index]) {
-                    assert!(queue.topics().all(|it| *it != topic));
+                    assert!(!queue.has_topic(&topic));
                 }
                 stored.extend(message.retain.then_some((topics[index], index)));
             }
