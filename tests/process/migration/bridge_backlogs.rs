@@ -1,4 +1,4 @@
-//! A bridge that must release packet IDs while the remote broker sends a backlog.
+//! A remote broker that sends a large backlog at once, also while the bridge releases packet IDs.
 
 use std::time::Duration;
 
@@ -7,10 +7,11 @@ use testkit::{Cluster, ClusterOptions};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-use super::bridge_outages::single;
+use super::bridge_outages::{bridged, single};
 use super::bridge_remotes::client;
 use super::bridge_sessions::Remote;
 use crate::cli::commands::ask;
+use crate::harness::access::counted;
 use crate::harness::exchange::{Sent, take_up_to, texts};
 
 /// Starts a node whose bridge can hold 20 MiB, and leaves an outgoing QoS 2 handshake open.
@@ -141,4 +142,34 @@ async fn a_bridge_reconnects_to_a_broker_that_answers_pings_but_ignores_a_releas
     tokio::spawn(remote.answer_pings());
     let mut remote = Remote::accept(&listener, true).await;
     assert_eq!(next_release(&mut remote).await, ignored);
+}
+
+/// Compares the CPU time of the node, which other load on the machine hardly changes.
+#[tokio::test]
+async fn a_resent_backlog_costs_about_the_same_at_once_as_in_parts() {
+    let name = "a_resent_backlog_costs_about_the_same_at_once_as_in_parts";
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let site = bridged(name, listener.local_addr().unwrap(), &["t/# in 1"], "").await;
+    let mut remote = Remote::accept(&listener, true).await;
+    remote.grant_subscription().await;
+    let cpu_s = async || counted(&site, 1, "process_cpu_seconds_total", &[]).await;
+    let packet_ids = Vec::from_iter(1..=40_000_u16);
+    let mut costs = Vec::new();
+    for part_size in [500, packet_ids.len()] {
+        let before = cpu_s().await;
+        for part in packet_ids.chunks(part_size) {
+            for packet_id in part {
+                let message =
+                    Sent::new(&format!("t/{}", packet_id % 10_000), "x", Qos::AtLeastOnce);
+                remote
+                    .send(&message.retained().packet(*packet_id, true))
+                    .await;
+            }
+            for _ in part {
+                remote.wait_for(PacketType::Puback).await;
+            }
+        }
+        costs.push(cpu_s().await - before);
+    }
+    assert!(costs[1] < 3.0 * costs[0] + 1.0, "CPU seconds: {costs:?}");
 }
