@@ -1,11 +1,8 @@
 //! A remote broker that sends a large backlog at once, also while the bridge releases packet IDs.
 
-use std::time::Duration;
-
 use codec::{Ack, Packet, PacketId, PacketType, Qos};
 use testkit::{Cluster, ClusterOptions};
 use tokio::net::TcpListener;
-use tokio::time::sleep;
 
 use super::bridge_outages::{bridged, single};
 use super::bridge_remotes::client;
@@ -113,16 +110,15 @@ async fn a_bridge_waits_for_a_response_behind_a_slow_backlog() {
     site.restart(1);
     let mut remote = Remote::accept(&listener, true).await;
     let release = next_release(&mut remote).await;
-    // The backlog takes longer than the 20 seconds for which a broker may be silent.
+    // Three pings take longer than the 20 seconds for which a broker may be silent.
     let message = Sent::new("down", "x", Qos::AtLeastOnce);
-    for packet_id in 1..=22 {
+    for packet_id in 1..=3 {
         remote.send(&message.packet(packet_id, false)).await;
-        sleep(Duration::from_secs(1)).await;
+        remote.wait_for(PacketType::Pingreq).await;
     }
-    remote.wait_for(PacketType::Pingreq).await;
     remote.send(&Packet::Pubcomp(release)).await;
-    remote.send(&Packet::Pingresp).await;
-    for packet_id in 1..=22 {
+    for packet_id in 1..=3 {
+        remote.send(&Packet::Pingresp).await;
         let expected = Ack::success(PacketId::new(packet_id).unwrap());
         assert_eq!(
             remote.wait_for(PacketType::Puback).await,
