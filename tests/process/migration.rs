@@ -6,6 +6,7 @@ mod bridge_quotas;
 mod bridge_remotes;
 mod bridge_retained;
 mod bridge_sessions;
+mod bridge_starts;
 mod bridged_clusters;
 mod bridges;
 mod comparison;

@@ -44,6 +44,7 @@ use self::forgotten::OpenHandshakes;
 use self::forwarder::{Forwarder, Mapping};
 use self::legs::{Inbound, Leg, Outbound};
 use self::poison::Suspicion;
+use self::postponed::Counted;
 use self::record::{Qos2Use, Record};
 use self::relay::Relay;
 use self::remote::Remote;
@@ -249,9 +250,9 @@ impl BridgeTask {
                 .await?;
         }
         // The steps above have stored their results, so the next connection does not wait for them again.
-        if relay.remote.link.has_overflowed() {
+        if let Some(error) = relay.overflow() {
             relay.remote.link.disconnect().await;
-            return Err(BridgeError::TooManyWaiting);
+            return Err(error);
         }
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");
@@ -296,7 +297,7 @@ impl BridgeTask {
         let mut remote = Remote::open(bridge, connect, &mut attempts.url).await?;
         remote
             .link
-            .limit_postponed(client::incoming_bytes_max(&self.broker.config));
+            .limit_postponed(&self.broker.config, Counted::AllPackets);
         // Only QoS 2 leaves packet identifiers behind.
         let sends_qos_2 = bridge
             .topics_going(Direction::Out)

@@ -15,7 +15,7 @@ use super::error::BridgeError;
 use super::forgotten::RESEND_TIMEOUT;
 use super::forwarder::TargetLimits;
 use super::invalid;
-use super::postponed::Postponed;
+use super::postponed::{Counted, Postponed};
 use super::requests::Requests;
 use crate::config::Config;
 use crate::transport::dial::{PACKET_BYTES_MAX, Stream};
@@ -302,8 +302,9 @@ impl Link {
     }
 
     /// Limits the memory of the packets that arrive while the link waits for a response.
-    pub(super) fn limit_postponed(&mut self, bytes_max: u64) {
-        self.incoming.postponed.set_limit(bytes_max);
+    pub(super) fn limit_postponed(&mut self, config: &Config, counted: Counted) {
+        let bytes_max = incoming_bytes_max(config);
+        self.incoming.postponed.set_limit(bytes_max, counted);
     }
 
     /// Returns whether that limit has discarded packets, which only a new connection receives again.

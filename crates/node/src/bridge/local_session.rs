@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::client::{Link, NEVER_EXPIRES, Role, persistent_connect};
 use super::error::BridgeError;
+use super::postponed::Counted;
 use super::subscriber::packet_ids;
 use super::{BridgeTask, POLL_INTERVAL, mapping};
 use crate::access::reserved;
@@ -28,7 +29,6 @@ use crate::config::{BridgeConfig, BridgeTopic, Direction};
 use crate::connection;
 use crate::connectors::bridges;
 use crate::jobs::session_purge;
-use crate::transport::dial::Stream;
 use crate::transport::{Origin, Transport};
 
 /// An outgoing session is subscribed to this filter until the remote broker has had a clean start.
@@ -125,7 +125,7 @@ async fn visit(
         receive_maximum: Some(NonZeroU16::MIN),
         ..connect_packet(client_id, false)
     };
-    Link::open(open_local(broker, name)?, connect, Role::Client).await
+    open_local(broker, name, connect).await
 }
 
 fn connect_packet(client_id: &ClientId, clean_start: bool) -> Connect {
@@ -133,8 +133,12 @@ fn connect_packet(client_id: &ClientId, clean_start: bool) -> Connect {
     persistent_connect(ProtocolVersion::V5, client_id, clean_start)
 }
 
-/// Opens a byte stream to this node over a socket pair.
-pub(super) fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Stream>, BridgeError> {
+/// Connects to this node over a socket pair.
+pub(super) async fn open_local(
+    broker: &Arc<Broker>,
+    name: &str,
+    connect: Connect,
+) -> Result<Link, BridgeError> {
     let (ours, theirs) = UnixStream::pair().map_err(BridgeError::SocketPair)?;
     let origin = Origin::of_bridge(name);
     let deadline = tokio::time::Instant::now() + broker.config.mqtt.connect_timeout;
@@ -150,7 +154,9 @@ pub(super) fn open_local(broker: &Arc<Broker>, name: &str) -> Result<Box<dyn Str
             connection.serve().await;
         }
     });
-    Ok(Box::new(ours))
+    let mut link = Link::open(Box::new(ours), connect, Role::Client).await?;
+    link.limit_postponed(&broker.config, Counted::Qos0Messages);
+    Ok(link)
 }
 
 /// Returns whether either direction of a bridge has reached the remote broker before.
@@ -388,12 +394,7 @@ impl BridgeTask {
     /// Connects to this node.
     pub(super) async fn connect_local(&self, clean_start: bool) -> Result<Link, BridgeError> {
         let connect = connect_packet(&self.client_id, clean_start);
-        Link::open(
-            open_local(&self.broker, &self.bridge.name)?,
-            connect,
-            Role::Client,
-        )
-        .await
+        open_local(&self.broker, &self.bridge.name, connect).await
     }
 
     /// Ends a session that a client created under the bridge's client ID, which earlier releases

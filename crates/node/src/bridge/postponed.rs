@@ -6,23 +6,35 @@
 
 use std::collections::VecDeque;
 
-use codec::Packet;
+use codec::{Packet, Qos};
 
 use super::queue::memory_bytes;
+
+/// The packets that count toward the limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Counted {
+    /// A remote broker may exceed the bridge's Receive Maximum, so every packet counts.
+    #[default]
+    AllPackets,
+    /// This node keeps to its window for the other messages. Counting those messages could make every
+    /// connection overflow, because each connection receives them again.
+    Qos0Messages,
+}
 
 /// The postponed packets of one connection, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Postponed {
     packets: VecDeque<Packet>,
     bytes: u64,
-    /// `None` on a connection to this node, which sends at most `limits.inflight_max` queued messages.
-    bytes_max: Option<u64>,
+    bytes_max: u64,
+    counted: Counted,
     has_overflowed: bool,
 }
 
 impl Postponed {
-    pub(super) fn set_limit(&mut self, bytes_max: u64) {
-        self.bytes_max = Some(bytes_max);
+    pub(super) fn set_limit(&mut self, bytes_max: u64, counted: Counted) {
+        self.bytes_max = bytes_max;
+        self.counted = counted;
     }
 
     /// Returns whether a packet has been discarded, so that the connection must not forward messages.
@@ -36,22 +48,31 @@ impl Postponed {
 
     /// Appends a packet, unless the earlier ones have exceeded the limit.
     pub(super) fn push(&mut self, packet: Packet) {
-        if self.bytes_max.is_some_and(|max| self.bytes > max) {
+        if self.bytes > self.bytes_max {
             self.has_overflowed = true;
         }
         if !self.has_overflowed {
-            self.bytes = self.bytes.saturating_add(cost(&packet));
+            self.bytes = self.bytes.saturating_add(self.counted_bytes(&packet));
             self.packets.push_back(packet);
         }
     }
 
     pub(super) fn pop(&mut self) -> Option<Packet> {
         let packet = self.packets.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(cost(&packet));
+        self.bytes = self.bytes.saturating_sub(self.counted_bytes(&packet));
         if self.packets.is_empty() {
             self.packets.shrink_to_fit();
         }
         Some(packet)
+    }
+
+    fn counted_bytes(&self, packet: &Packet) -> u64 {
+        let is_qos_0 = matches!(packet, Packet::Publish(publish) if publish.qos == Qos::AtMostOnce);
+        if is_qos_0 || self.counted == Counted::AllPackets {
+            cost(packet)
+        } else {
+            0
+        }
     }
 }
 
@@ -66,8 +87,6 @@ fn cost(packet: &Packet) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use codec::Qos;
-
     use super::*;
     use crate::bridge::forwarder::tests::publish;
 
@@ -78,7 +97,7 @@ mod tests {
     #[test]
     fn no_packet_is_kept_behind_a_discarded_one() {
         let mut postponed = Postponed::default();
-        postponed.set_limit(cost(&message(1)));
+        postponed.set_limit(cost(&message(1)), Counted::AllPackets);
         postponed.push(message(1));
         postponed.push(message(2));
         assert!(!postponed.has_overflowed());
@@ -91,9 +110,23 @@ mod tests {
     }
 
     #[test]
+    fn only_qos_0_messages_overflow_a_connection_to_this_node() {
+        let mut postponed = Postponed::default();
+        postponed.set_limit(1_000, Counted::Qos0Messages);
+        for packet_id in 1..=1_000 {
+            postponed.push(message(packet_id));
+        }
+        assert!(!postponed.has_overflowed());
+        for _ in 0..1_000 {
+            postponed.push(Packet::Publish(publish("t", None, Qos::AtMostOnce)));
+        }
+        assert!(postponed.has_overflowed());
+    }
+
+    #[test]
     fn packets_without_content_count_toward_the_limit() {
         let mut postponed = Postponed::default();
-        postponed.set_limit(1_000);
+        postponed.set_limit(1_000, Counted::AllPackets);
         for _ in 0..1_000 {
             postponed.push(Packet::Pingresp);
         }

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 
-use super::client::{Link, Role};
+use super::client::Link;
 use super::local_session::open_local;
 use super::subscriber::packet_ids;
 use crate::access::reserved;
@@ -45,8 +45,7 @@ async fn open(broker: &Arc<Broker>, client_id: &str, filters: &[TopicFilter]) ->
         keep_alive_s: 0,
         ..Connect::new(ProtocolVersion::V5, Utf8::try_from(client_id).ok()?)
     };
-    let stream = open_local(broker, reserved::ADMIN).ok()?;
-    let mut link = Link::open(stream, connect, Role::Client).await.ok()?;
+    let mut link = open_local(broker, reserved::ADMIN, connect).await.ok()?;
     let options = SubscriptionOptions {
         retain_as_published: true,
         retain_handling: RetainHandling::DoNotSend,

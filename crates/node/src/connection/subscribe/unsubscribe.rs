@@ -60,6 +60,10 @@ impl Connection {
             self.record_lowering(filter);
             follows_read |= self.retained.record_unsubscribe(tag, filter);
         }
+        // This node's bridges keep every message in memory until they have the UNSUBACK.
+        if self.client.origin.is_bridge {
+            follows_read = false;
+        }
         let pending = Pending::Unsubscribe {
             packet_id,
             filters: filters.clone(),

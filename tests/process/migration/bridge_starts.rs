@@ -1,0 +1,96 @@
+//! The memory of the outgoing messages that arrive while a bridge changes its subscriptions in this cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use codec::{Packet, PacketType, Qos};
+use testkit::{Cluster, ClusterOptions};
+use tokio::net::TcpListener;
+
+use super::bridge_outages::single;
+use super::bridge_remotes::client;
+use super::bridge_sessions::Remote;
+use crate::harness::exchange::{Sent, text};
+
+/// Starts a node whose bridge can hold 4 MiB. The node's disk can be slowed down.
+async fn start(name: &'static str) -> (Cluster, TcpListener) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("mqtt://{}", listener.local_addr().unwrap());
+    let options = ClusterOptions {
+        auth: format!("[[bridge]]\nname = \"m\"\nurl = {url:?}\ntopics = [\"t/# out 1\"]"),
+        limits: "buffers_max_bytes = \"1MiB\"\n[mqtt]\nmax_packet_size = \"128KiB\"",
+        shim: true,
+        ..single()
+    };
+    (Cluster::start(name, options).await, listener)
+}
+
+#[tokio::test]
+async fn a_new_bridge_reads_retained_messages_only_as_it_forwards_them() {
+    const MESSAGES: usize = 2_000;
+    const MESSAGE_BYTES: usize = 100_000;
+    let name = "a_new_bridge_reads_retained_messages_only_as_it_forwards_them";
+    let (mut site, listener) = start(name).await;
+    let address = listener.local_addr().unwrap();
+    let mut source = client(site.mqtt(1), "source").await;
+    for index in 0..MESSAGES {
+        let payload = "x".repeat(MESSAGE_BYTES);
+        let value = Sent::new(&format!("t/{index}"), payload, Qos::AtMostOnce);
+        value.retained().publish(&mut source, 0).await;
+        // Waiting for an acknowledgement keeps the values within the node's buffers.
+        let marker = Sent::new("marker", "x", Qos::AtLeastOnce);
+        marker.retained().publish(&mut source, 1).await;
+    }
+
+    // The first listener holds the attempts that got no response, so the bridge gets a new listener.
+    site.terminate_and_wait(1).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let new_address = listener.local_addr().unwrap();
+    site.reconfigure(1, |text| {
+        text.replace(&address.to_string(), &new_address.to_string())
+    });
+    site.restart(1);
+    site.wait_ready().await;
+    let before = site.resident_bytes(1);
+    let mut remote = Remote::accept(&listener, false).await;
+    let mut topics = BTreeSet::from([remote.message().await.topic]);
+    let growth = site.resident_bytes(1).saturating_sub(before);
+    let total = u64::try_from(MESSAGES * MESSAGE_BYTES).unwrap();
+    assert!(growth < total / 2, "the node grew by {growth} bytes");
+    while topics.len() < MESSAGES {
+        match remote.next().await.unwrap() {
+            Packet::Publish(publish) => assert!(topics.insert(publish.topic)),
+            Packet::Pingreq => remote.send(&Packet::Pingresp).await,
+            other => panic!("unexpected {other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_bridge_reconnects_if_qos_0_messages_fill_its_memory_while_it_subscribes() {
+    let name = "a_bridge_reconnects_if_qos_0_messages_fill_its_memory_while_it_subscribes";
+    let (site, listener) = start(name).await;
+    let mut remote = Remote::accept(&listener, false).await;
+    let mut source = client(site.mqtt(1), "source").await;
+    let queued = Sent::new("t/queued", "queued", Qos::AtLeastOnce);
+    queued.publish(&mut source, 1).await;
+    assert_eq!(text(&remote.message().await), "queued");
+    site.shim(1).delay(Duration::from_millis(500));
+    drop(remote);
+
+    let mut remote = Remote::accept(&listener, true).await;
+    let flood = tokio::spawn(async move {
+        let live = Sent::new("t/live", "x".repeat(100_000), Qos::AtMostOnce);
+        loop {
+            live.publish(&mut source, 0).await;
+        }
+    });
+    let first = remote.next().await.unwrap();
+    assert_eq!(first.packet_type(), PacketType::Disconnect);
+    flood.abort();
+    site.shim(1).delay(Duration::ZERO);
+    drop(remote);
+
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(text(&remote.message().await), "queued");
+}
