@@ -16,7 +16,7 @@ use testkit::{Client, ConnectOptions, History, Random, skip, wait_until};
 use super::import::{MALLORY, started};
 use crate::cli::commands::run;
 use crate::harness::access::Files;
-use crate::harness::exchange::Sent;
+use crate::harness::exchange::{Sent, publishes};
 
 const MOSQUITTO: &str = "/usr/sbin/mosquitto";
 const CONFIGURATIONS: usize = 8;
@@ -128,11 +128,10 @@ async fn permissions(ports: &[Port]) -> BTreeSet<(usize, &'static str, String)> 
                 let is_suback = |packet: &Packet| matches!(packet, Packet::Suback(_));
                 let mut packets = client.recv_until("SUBACK", is_suback).await;
                 packets.extend(client.ping_barrier().await);
-                if packets
-                    .iter()
-                    .any(|packet| matches!(packet, Packet::Publish(_)))
-                {
-                    permitted.insert((listener, user, format!("receive {topic}")));
+                // The retained message of the previous topic may arrive this late.
+                for publish in publishes(&packets) {
+                    let received = publish.topic.unwrap();
+                    permitted.insert((listener, user, format!("receive {}", received.as_str())));
                 }
             }
             client.disconnect().await;
