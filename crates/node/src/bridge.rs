@@ -249,7 +249,7 @@ impl BridgeTask {
             task.settle_max_qos(&mut relay.remote, is_new, attempts)
                 .await?;
         }
-        // The steps above have stored their results, so the next connection does not wait for them again.
+        // This check comes last, so that the next connection does not release the packet IDs again.
         if let Some(error) = relay.overflow() {
             relay.remote.link.disconnect().await;
             return Err(error);

@@ -2,7 +2,7 @@
 //!
 //! The bridge cannot stop reading, because the response is behind those packets. Above the memory
 //! limit, the bridge therefore discards them without an acknowledgement, and reconnects afterward. The
-//! broker then resends them, as it does after any lost connection.
+//! broker then resends those at QoS 1 and 2, as it does after any lost connection.
 
 use std::collections::VecDeque;
 
@@ -16,7 +16,7 @@ pub(super) enum Counted {
     /// A remote broker may exceed the bridge's Receive Maximum, so every packet counts.
     #[default]
     AllPackets,
-    /// This node keeps to its window for the other messages. Counting those messages could make every
+    /// This node limits its QoS 1 and 2 messages in flight. Counting those messages could make every
     /// connection overflow, because each connection receives them again.
     Qos0Messages,
 }

@@ -60,7 +60,7 @@ impl Connection {
             self.record_lowering(filter);
             follows_read |= self.retained.record_unsubscribe(tag, filter);
         }
-        // This node's bridges keep every message in memory until they have the UNSUBACK.
+        // This node's bridges forward nothing before the UNSUBACK, so the read would fill their memory.
         if self.client.origin.is_bridge {
             follows_read = false;
         }
