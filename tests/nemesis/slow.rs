@@ -39,7 +39,7 @@ impl Nemesis<'_> {
                 self.challenge(other).await;
             }
             Degradation::SlowDisk => {
-                // Up to what a majority can work with, or up to nearly a stall.
+                // Around the limit of what a majority can work with, or up to nearly a stall.
                 let most_ms = *self.cluster.random().choose(&[340, 1_800]);
                 let delay = Duration::from_millis(10 + self.cluster.random().below(most_ms));
                 self.note(format!("the fsyncs of node {node} take {delay:?}"));

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Publish, Qos};
 use testkit::cluster::READY_WITHIN;
+use testkit::monitor::availability::Topology;
+use testkit::monitor::{Monitor, Nodes};
 use testkit::{
     Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, report, scale, wait_until,
 };
@@ -117,9 +119,6 @@ async fn a_node_with_a_slow_disk_stops_leading_and_no_majority_counts_on_it() {
         cluster.leaders().await.values().all(|leader| *leader != 1)
     })
     .await;
-    shows("status", "1 node can fail").await;
-
-    cluster.shim(1).delay(Duration::from_millis(900));
     shows("status", "fsyncs take too long").await;
     shows("status", "no node can fail; do not stop node 2 or 3").await;
     assert_ne!(command(&cluster, 2, "drain --check").await.code, 0);
@@ -130,6 +129,39 @@ async fn a_node_with_a_slow_disk_stops_leading_and_no_majority_counts_on_it() {
         cluster.leaders().await[&0] == 1
     })
     .await;
+}
+
+/// With the default timeouts, a node is impaired if its fsyncs take more than 125 ms.
+#[tokio::test]
+async fn a_majority_with_the_slowest_permitted_disk_survives_the_loss_of_a_leader() {
+    let name = "a_majority_with_the_slowest_permitted_disk_survives_the_loss_of_a_leader";
+    let mut cluster = start(name, Duration::from_secs(1)).await;
+    let monitor = Monitor::start(&cluster, "probe").await;
+    let (victim, slow) = (1, 3);
+    for _ in 0..scale() {
+        balance_leaders(&cluster).await;
+        cluster.shim(slow).delay(Duration::from_millis(120));
+        monitor.wait_healthy(slow).await;
+        // The victim dies while the slow node is still recording this change of leader.
+        let transfer = command(&cluster, 2, "leader transfer --shard 1 --to 1").await;
+        assert_eq!(transfer.code, 0);
+
+        let since = monitor.now();
+        cluster.kill(victim);
+        let mut topology = Topology::new(&cluster.ids());
+        topology.failed.insert(victim);
+        let exempt = Nodes::from([victim]);
+        let serving = monitor.judge_fault(since, &topology, &exempt).await;
+        let serving = serving.unwrap_or_else(|violation| panic!("{violation}"));
+        let pause = monitor.longest_pause(since, &serving);
+        report(&format!("the longest pause took {pause:.1?}"));
+
+        cluster.shim(slow).delay(Duration::ZERO);
+        cluster.restart(victim);
+        cluster.wait_ready().await;
+        monitor.follow(&cluster);
+    }
+    monitor.finish(&cluster, slow).await;
 }
 
 /// Bytes of one message, and how many clients send one after the other.

@@ -4,7 +4,7 @@
 //! | This node is | If | Consequence |
 //! |---|---|---|
 //! | Distant | Another node is much closer to a majority | It avoids leading |
-//! | Slow to write | All its recent log writes were slow | It avoids leading |
+//! | Slow to write | All its recent log writes were slow | It avoids leading, and is impaired |
 //! | Unsteady | It repeatedly lost its lease, or its disk stalled | It avoids leading, and is impaired for a while after each time |
 //! | Too slow | A majority that includes it could not keep a leader | It is impaired |
 //!
@@ -100,7 +100,12 @@ impl Judge {
         let Some(round_trip) = seen.round_trip else {
             return;
         };
-        if round_trip > seen.round_trip_max || round_trip + seen.write > seen.response_max {
+        // A change of leader takes about six writes in a row, and the node cannot renew its lease
+        // meanwhile. A write therefore has a lower limit than a round trip.
+        if seen.write > seen.slow_write
+            || round_trip > seen.round_trip_max
+            || round_trip + seen.write > seen.response_max
+        {
             self.slow_until = seen.now + SLOW_HOLD;
         }
         let divisor = if self.is_distant() { 2 } else { 1 };
@@ -134,7 +139,7 @@ impl Judge {
     /// Returns why this node is impaired, if it is.
     fn impairment(&self) -> Option<&'static str> {
         let now = self.last.now;
-        if now < self.slow_until && self.slow_write() > self.last.round_trip {
+        if now < self.slow_until && self.slow_write().is_some() {
             return Some("fsyncs take too long for cluster.election_timeout: check the disk");
         }
         if now < self.slow_until {
@@ -287,7 +292,19 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_disk_avoids_leading_and_adds_to_the_round_trip() {
+    fn a_write_adds_to_the_round_trip() {
+        let mut judge = Judge::default();
+        for (second, write_ms, is_impaired) in [(1, 50, false), (2, 51, true)] {
+            judge.observe(Observation {
+                write: Duration::from_millis(write_ms),
+                ..at(second, 300, 300)
+            });
+            assert_eq!(judge.impairment().is_some(), is_impaired);
+        }
+    }
+
+    #[test]
+    fn a_slow_disk_impairs_the_node_and_keeps_it_from_leading_for_longer() {
         let mut judge = Judge::default();
         let mut verdict = |second, write_ms| {
             judge.observe(Observation {
@@ -297,8 +314,7 @@ mod tests {
             (judge.is_reluctant(), judge.impairment().is_some())
         };
         assert_eq!(verdict(1, 125), (false, false));
-        assert_eq!([verdict(2, 126), verdict(3, 300)], [(true, false); 2]);
-        assert_eq!([verdict(4, 301), verdict(6, 70)], [(true, true); 2]);
+        assert_eq!([verdict(4, 126), verdict(6, 70)], [(true, true); 2]);
         assert!((7..20).all(|second| verdict(second, 70) == (true, false)));
         assert_eq!(verdict(22, 1), (false, false));
     }
