@@ -25,6 +25,7 @@ mod postponed;
 mod queue;
 mod record;
 mod relay;
+mod release;
 mod remote;
 mod requests;
 mod retained;
@@ -35,7 +36,7 @@ pub(crate) mod tail;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use codec::{ClientId, ProtocolVersion, Qos, RetainHandling};
+use codec::{ClientId, PacketId, ProtocolVersion, Qos, RetainHandling};
 use tokio::time::{sleep, timeout};
 
 use self::echoes::{AssumedEchoes, Echoes};
@@ -47,6 +48,7 @@ use self::poison::Suspicion;
 use self::postponed::Counted;
 use self::record::{Qos2Use, Record};
 use self::relay::Relay;
+use self::release::Release;
 use self::remote::Remote;
 use self::retained::{Resend, Versions};
 use self::retry::{Backoff, Progress};
@@ -86,8 +88,7 @@ struct Attempts {
     suspicion: Suspicion,
     /// Consecutive connections that ended right after retained messages were sent again.
     failed_resends: u32,
-    /// Failed attempts to release the open handshakes after the maximum QoS was lowered.
-    failed_releases: u32,
+    release: Release,
     /// The retained messages that the remote broker is known to have received.
     confirmed: Versions,
 }
@@ -249,6 +250,7 @@ impl BridgeTask {
             task.settle_max_qos(&mut relay.remote, is_new, attempts)
                 .await?;
         }
+        attempts.release = Release::default();
         // This check comes last, so that the next connection does not release the packet IDs again.
         if let Some(error) = relay.overflow() {
             relay.remote.link.disconnect().await;
@@ -306,15 +308,9 @@ impl BridgeTask {
         let has_qos_2 = sends_qos_2 || record.qos_2 == Qos2Use::Confirmed;
         let has_unknown_ids = (is_new || is_restored) && !clean_start;
         if has_unknown_ids && has_qos_2 && remote.link.connack.session_present {
-            let released = remote.link.release_all().await;
-            if released.is_err() {
-                tracing::warn!(
-                    bridge = %bridge.name,
-                    "failed to release the packet IDs of the remote session; if this keeps failing, \
-                     see 'A broker that does not respond to PUBREL' in the manual"
-                );
-            }
-            released?;
+            // The broker would take a new message for the duplicate of an unfinished one.
+            let packet_ids: Vec<PacketId> = (1..=u16::MAX).filter_map(PacketId::new).collect();
+            self.release(&mut remote, &packet_ids, attempts).await?;
         }
         if record.shares_connection(bridge) && !receives {
             remote.link.unsubscribe(&record.filters).await?;

@@ -43,6 +43,14 @@ fn lower_max_qos(site: &mut Cluster) {
     });
 }
 
+async fn restore(site: &mut Cluster) {
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup");
+    let arguments = ["backup", "create", backup.to_str().unwrap()];
+    ask(site.admin(1), &arguments).await;
+    site.restore(&backup).await;
+}
+
 async fn next_release(remote: &mut Remote) -> Ack {
     let Packet::Pubrel(ack) = remote.wait_for(PacketType::Pubrel).await else {
         unreachable!()
@@ -91,14 +99,7 @@ async fn a_bridge_with_a_lowered_qos_leaves_a_large_backlog_for_its_next_connect
 async fn a_restored_bridge_leaves_a_large_backlog_for_its_next_connection() {
     let name = "a_restored_bridge_leaves_a_large_backlog_for_its_next_connection";
     let (mut site, listener, _first) = start(name).await;
-    let directory = tempfile::tempdir().unwrap();
-    let backup = directory.path().join("backup");
-    ask(
-        site.admin(1),
-        &["backup", "create", backup.to_str().unwrap()],
-    )
-    .await;
-    site.restore(&backup).await;
+    restore(&mut site).await;
     overflow(&site, &listener, u16::MAX).await;
 }
 
@@ -138,6 +139,60 @@ async fn a_bridge_reconnects_to_a_broker_that_answers_pings_but_ignores_a_releas
     tokio::spawn(remote.answer_pings());
     let mut remote = Remote::accept(&listener, true).await;
     assert_eq!(next_release(&mut remote).await, ignored);
+}
+
+/// Mosquitto discards responses while its output queue is full.
+#[tokio::test]
+async fn a_bridge_sends_its_releases_at_once_and_repeats_only_the_unanswered_ones() {
+    let name = "a_bridge_sends_its_releases_at_once_and_repeats_only_the_unanswered_ones";
+    let (mut site, listener, _first) = start(name).await;
+    restore(&mut site).await;
+    let mut remote = Remote::accept(&listener, true).await;
+    let mut releases = Vec::new();
+    for _ in 0..u16::MAX {
+        releases.push(next_release(&mut remote).await);
+    }
+    let discarded = [releases.remove(7), releases.remove(40_000)];
+    for ack in releases {
+        remote.send(&Packet::Pubcomp(ack)).await;
+    }
+    remote.answer_pings().await;
+
+    let mut remote = Remote::accept(&listener, true).await;
+    let shown = ask(site.admin(1), &["bridges", "--json"]).await;
+    assert!(shown.contains("2 of the bridge's PUBREL"), "{shown}");
+    for ack in discarded {
+        assert_eq!(next_release(&mut remote).await, ack);
+        remote.send(&Packet::Pubcomp(ack)).await;
+    }
+    remote.grant_subscription().await;
+}
+
+#[tokio::test]
+async fn a_bridge_reconnects_to_a_broker_that_sends_messages_but_no_responses() {
+    let name = "a_bridge_reconnects_to_a_broker_that_sends_messages_but_no_responses";
+    let (mut site, listener, _first) = start(name).await;
+    lower_max_qos(&mut site);
+    site.reconfigure(1, |text| {
+        text.replace("max_qos = 1", "max_qos = 1\nresponse_timeout = \"6s\"")
+    });
+    site.restart(1);
+    let mut remote = Remote::accept(&listener, true).await;
+    let ignored = next_release(&mut remote).await;
+    // The time limit of 24 seconds is longer than the time for which a broker may be silent.
+    let message = Sent::new("down", "x", Qos::AtMostOnce);
+    for _ in 0..2 {
+        remote.send(&message.packet(0, false)).await;
+        remote.wait_for(PacketType::Pingreq).await;
+    }
+    assert_eq!(remote.next().await, None);
+
+    let mut remote = Remote::accept(&listener, true).await;
+    let shown = ask(site.admin(1), &["bridges", "--json"]).await;
+    assert!(shown.contains("timed out after 24s"), "{shown}");
+    assert_eq!(next_release(&mut remote).await, ignored);
+    remote.send(&Packet::Pubcomp(ignored)).await;
+    remote.grant_subscription().await;
 }
 
 /// Compares the CPU time of the node, which other load on the machine hardly changes.

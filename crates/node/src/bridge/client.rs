@@ -229,48 +229,53 @@ impl Link {
                 user_properties: Vec::new(),
                 filters: vec![filter],
             });
-            self.exchange(&[unsubscribe], PacketType::Unsuback).await?;
+            self.exchange([unsubscribe], PacketType::Unsuback, |_| {})
+                .await?;
         }
         Ok(())
     }
 
-    /// Releases every packet identifier, so that the broker takes no QoS 2 message for the duplicate
-    /// of one that another publisher left unfinished in this session.
+    /// Sends PUBREL for each packet identifier, and calls `on_released` for each response.
     ///
     /// # Errors
     /// The connection fails, or the broker does not respond in time.
-    pub(super) async fn release_all(&mut self) -> Result<(), BridgeError> {
-        let packet_ids: Vec<PacketId> = (1..=u16::MAX).filter_map(PacketId::new).collect();
-        self.release(&packet_ids).await
-    }
-
-    /// Sends PUBREL for each packet identifier, and waits for the responses.
-    ///
-    /// # Errors
-    /// The connection fails, or the broker does not respond in time.
-    pub(super) async fn release(&mut self, packet_ids: &[PacketId]) -> Result<(), BridgeError> {
-        for packet_ids in packet_ids.chunks(WINDOW.into()) {
-            let pubrel = |packet_id: &PacketId| Packet::Pubrel(Ack::success(*packet_id));
-            let packets: Vec<Packet> = packet_ids.iter().map(pubrel).collect();
-            self.exchange(&packets, PacketType::Pubcomp).await?;
+    pub(super) async fn release(
+        &mut self,
+        packet_ids: &[PacketId],
+        mut on_released: impl FnMut(PacketId),
+    ) -> Result<(), BridgeError> {
+        if packet_ids.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let packets = packet_ids
+            .iter()
+            .copied()
+            .map(Ack::success)
+            .map(Packet::Pubrel);
+        let on_response = |packet: Packet| {
+            if let Packet::Pubcomp(ack) = packet {
+                on_released(ack.packet_id);
+            }
+        };
+        self.exchange(packets, PacketType::Pubcomp, on_response)
+            .await
     }
 
     /// Sends requests, and waits for a `response` to each. The responses can be behind a backlog of
-    /// messages on a slow link, so the total time is not limited.
+    /// messages on a slow link, so only the caller can limit the total time.
     ///
     /// # Errors
     /// The connection fails, or the broker is silent, or has read and ignored a request.
     async fn exchange(
         &mut self,
-        packets: &[Packet],
+        packets: impl IntoIterator<Item = Packet>,
         response: PacketType,
+        mut on_response: impl FnMut(Packet),
     ) -> Result<(), BridgeError> {
         let mut requests = Requests::default();
         for packet in packets {
-            requests.on_sent(packet);
-            self.outgoing.enqueue(packet)?;
+            requests.on_sent(&packet);
+            self.outgoing.enqueue(&packet)?;
         }
         self.incoming.last_received = Instant::now();
         let mut tick = interval(TICK_INTERVAL);
@@ -280,14 +285,18 @@ impl Link {
                     let packet = packet?;
                     let may_respond = packet.packet_type() == response || packet == Packet::Pingresp;
                     let is_response = may_respond && requests.on_received(&packet);
-                    if !is_response {
+                    if is_response {
+                        on_response(packet);
+                    } else {
                         self.incoming.postponed.push(packet);
                     }
                 }
                 written = self.outgoing.flush(), if self.outgoing.needs_flush => written?,
                 _ = tick.tick() => {
-                    let is_ignored = requests.overdue(PING_INTERVAL, Instant::now()).is_some();
-                    if is_ignored || self.silent_for() >= CONNACK_TIMEOUT {
+                    if let Some(request) = requests.overdue(PING_INTERVAL, Instant::now()) {
+                        return Err(BridgeError::RequestIgnored(request));
+                    }
+                    if self.silent_for() >= CONNACK_TIMEOUT {
                         return Err(BridgeError::KeepAliveTimeout);
                     }
                     if self.unused_for() >= self.ping_interval() {

@@ -36,9 +36,7 @@ impl BridgeTask {
         if may_have_handshakes && current == Qos2Use::Off {
             self.release_in_flight(remote, earlier, attempts).await?;
         }
-        Record::set_qos_2(&self.broker, &self.bridge, current).await?;
-        attempts.failed_releases = 0;
-        Ok(())
+        Record::set_qos_2(&self.broker, &self.bridge, current).await
     }
 
     /// Sends PUBREL for the QoS 2 messages in flight, unless the remote broker seems to lack QoS 2.
@@ -49,7 +47,7 @@ impl BridgeTask {
         attempts: &mut Attempts,
     ) -> Result<(), BridgeError> {
         let packet_ids = self.qos_2_in_flight();
-        if earlier != Qos2Use::Confirmed && attempts.failed_releases >= FAILED_RELEASES_MAX {
+        if earlier != Qos2Use::Confirmed && attempts.release.failures() >= FAILED_RELEASES_MAX {
             tracing::warn!(
                 bridge = %self.bridge.name,
                 messages = packet_ids.len(),
@@ -58,11 +56,7 @@ impl BridgeTask {
             );
             return Ok(());
         }
-        let released = remote.link.release(&packet_ids).await;
-        if released.is_err() {
-            attempts.failed_releases = attempts.failed_releases.saturating_add(1);
-        }
-        released
+        self.release(remote, &packet_ids, attempts).await
     }
 
     /// Returns the packet IDs of the outgoing session's unfinished QoS 2 messages, oldest first.

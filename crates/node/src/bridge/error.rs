@@ -1,6 +1,7 @@
 //! The errors that make a bridge disconnect and retry.
 
 use std::path::PathBuf;
+use std::time::Duration;
 use std::{fmt, io};
 
 use codec::{DecodeError, EncodeError, PacketType, ReasonCode};
@@ -53,6 +54,14 @@ pub(super) enum BridgeError {
         "the remote broker ignored a {0} packet: set the bridge's max_rate and max_qos within its limits, or raise response_timeout"
     )]
     ResponseTimeout(PacketType),
+    #[error("the broker responded to a ping, but not to an earlier {0} packet")]
+    RequestIgnored(PacketType),
+    #[error("timed out after {0:?}")]
+    ReleaseTimeout(Duration),
+    #[error(
+        "the remote broker has yet to respond to {remaining} of the bridge's PUBREL packets ({cause}): if that number does not fall, see 'A broker that does not respond to PUBREL' in the manual"
+    )]
+    Unreleased { remaining: usize, cause: Box<Self> },
     #[error("the {side} broker sent DISCONNECT: {}", reason_code::describe(*.reason))]
     Disconnected { side: Side, reason: ReasonCode },
     #[error("the {side} broker sent an unexpected {packet_type} packet")]

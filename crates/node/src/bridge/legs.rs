@@ -148,7 +148,7 @@ impl Inbound<'_> {
         remote: &mut Link,
     ) -> Result<(), BridgeError> {
         let forgotten = self.open_handshakes.on_packet(&packet, Instant::now());
-        self.leg.local.release(&forgotten).await?;
+        self.leg.local.release(&forgotten, |_| {}).await?;
         let forwarder = &mut self.leg.forwarder;
         let outputs = match packet {
             Packet::Suback(suback) => {
