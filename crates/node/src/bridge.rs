@@ -45,12 +45,12 @@ use self::forgotten::OpenHandshakes;
 use self::forwarder::{Forwarder, Mapping};
 use self::legs::{Inbound, Leg, Outbound};
 use self::poison::Suspicion;
-use self::postponed::Counted;
+use self::postponed::Overflow;
 use self::record::{Qos2Use, Record};
 use self::relay::Relay;
 use self::release::Release;
 use self::remote::Remote;
-use self::retained::{Resend, Versions};
+use self::retained::{Resend, Selection, Versions};
 use self::retry::{Backoff, Progress};
 use self::subscriber::Subscriber;
 use crate::api::bridges::BridgeState;
@@ -252,9 +252,9 @@ impl BridgeTask {
         }
         attempts.release = Release::default();
         // This check comes last, so that the next connection does not release the packet IDs again.
-        if let Some(error) = relay.overflow() {
+        if relay.remote.link.discarded() > 0 {
             relay.remote.link.disconnect().await;
-            return Err(error);
+            return Err(BridgeError::TooManyWaiting);
         }
         let (name, direction) = (self.bridge.name.as_str(), self.direction.name());
         tracing::info!(name, direction, url = %relay.remote.url, "bridge connected");
@@ -299,7 +299,7 @@ impl BridgeTask {
         let mut remote = Remote::open(bridge, connect, &mut attempts.url).await?;
         remote
             .link
-            .limit_postponed(&self.broker.config, Counted::AllPackets);
+            .limit_postponed(&self.broker.config, Overflow::LaterPackets);
         // Only QoS 2 leaves packet identifiers behind.
         let sends_qos_2 = bridge
             .topics_going(Direction::Out)
@@ -368,15 +368,8 @@ impl BridgeTask {
         let is_remote_empty = !remote.link.connack.session_present;
         let marks = record.marks(&self.bridge);
         let mut resend = Resend::new(self, marks.clone(), attempts.failed_resends);
-        let lacks_echoes = self.lacks_echoes(record);
-        if lacks_echoes && !is_remote_empty {
-            resend.skip_confirmed(attempts.confirmed.clone());
-        }
-        let retain_handling = if is_new {
-            resend.cancel();
-            RetainHandling::Send
-        } else if is_remote_empty {
-            resend.select_received();
+        let requests_retained = is_new || is_remote_empty;
+        let retain_handling = if requests_retained {
             RetainHandling::Send
         } else {
             RetainHandling::SendIfNew
@@ -384,6 +377,20 @@ impl BridgeTask {
         let subscriptions = self.subscriptions(|_| retain_handling)?;
         self.replace_subscriptions(&mut local, subscriptions)
             .await?;
+        let has_discarded = local.discarded() > 0;
+        if has_discarded {
+            self.activity().add_overflow(local.discarded());
+            // Some of those messages may have been retained, so the resend must cover them too.
+            resend = Resend::new(self, marks.clone(), attempts.failed_resends);
+        }
+        resend.select(Selection {
+            qos_0: has_discarded || !requests_retained,
+            received: is_remote_empty && !is_new,
+        });
+        let lacks_echoes = self.lacks_echoes(record);
+        if lacks_echoes && !is_remote_empty {
+            resend.skip_confirmed(attempts.confirmed.clone());
+        }
         let mut forwarder = Forwarder::new(self.mappings(), marks, remote.limits(&self.bridge));
         forwarder.resume(attempts.suspicion.clone());
         Ok(Outbound {

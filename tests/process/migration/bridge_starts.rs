@@ -3,14 +3,29 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use codec::{Packet, PacketType, Qos};
-use testkit::{Cluster, ClusterOptions};
+use codec::{Packet, Qos};
+use testkit::{Client, Cluster, ClusterOptions};
 use tokio::net::TcpListener;
 
 use super::bridge_outages::single;
 use super::bridge_remotes::client;
 use super::bridge_sessions::Remote;
+use crate::harness::access::counted;
 use crate::harness::exchange::{Sent, text};
+
+const MESSAGE_BYTES: usize = 100_000;
+const DROPPED: &str = "holdfast_bridge_dropped_total";
+
+async fn store_retained(source: &mut Client, messages: usize) {
+    for index in 0..messages {
+        let payload = "x".repeat(MESSAGE_BYTES);
+        let value = Sent::new(&format!("t/{index}"), payload, Qos::AtMostOnce);
+        value.retained().publish(source, 0).await;
+        // Waiting for an acknowledgement keeps the values within the node's buffers.
+        let marker = Sent::new("marker", "x", Qos::AtLeastOnce);
+        marker.retained().publish(source, 1).await;
+    }
+}
 
 /// Starts a node whose bridge can hold 4 MiB. The node's disk can be slowed down.
 async fn start(name: &'static str) -> (Cluster, TcpListener) {
@@ -28,19 +43,11 @@ async fn start(name: &'static str) -> (Cluster, TcpListener) {
 #[tokio::test]
 async fn a_new_bridge_reads_retained_messages_only_as_it_forwards_them() {
     const MESSAGES: usize = 2_000;
-    const MESSAGE_BYTES: usize = 100_000;
     let name = "a_new_bridge_reads_retained_messages_only_as_it_forwards_them";
     let (mut site, listener) = start(name).await;
     let address = listener.local_addr().unwrap();
     let mut source = client(site.mqtt(1), "source").await;
-    for index in 0..MESSAGES {
-        let payload = "x".repeat(MESSAGE_BYTES);
-        let value = Sent::new(&format!("t/{index}"), payload, Qos::AtMostOnce);
-        value.retained().publish(&mut source, 0).await;
-        // Waiting for an acknowledgement keeps the values within the node's buffers.
-        let marker = Sent::new("marker", "x", Qos::AtLeastOnce);
-        marker.retained().publish(&mut source, 1).await;
-    }
+    store_retained(&mut source, MESSAGES).await;
 
     // The first listener holds the attempts that got no response, so the bridge gets a new listener.
     site.terminate_and_wait(1).await;
@@ -67,8 +74,8 @@ async fn a_new_bridge_reads_retained_messages_only_as_it_forwards_them() {
 }
 
 #[tokio::test]
-async fn a_bridge_reconnects_if_qos_0_messages_fill_its_memory_while_it_subscribes() {
-    let name = "a_bridge_reconnects_if_qos_0_messages_fill_its_memory_while_it_subscribes";
+async fn a_bridge_drops_only_qos_0_messages_if_they_fill_its_memory_while_it_subscribes() {
+    let name = "a_bridge_drops_only_qos_0_messages_if_they_fill_its_memory_while_it_subscribes";
     let (site, listener) = start(name).await;
     let mut remote = Remote::accept(&listener, false).await;
     let mut source = client(site.mqtt(1), "source").await;
@@ -85,12 +92,24 @@ async fn a_bridge_reconnects_if_qos_0_messages_fill_its_memory_while_it_subscrib
             live.publish(&mut source, 0).await;
         }
     });
-    let first = remote.next().await.unwrap();
-    assert_eq!(first.packet_type(), PacketType::Disconnect);
-    flood.abort();
-    site.shim(1).delay(Duration::ZERO);
-    drop(remote);
-
-    let mut remote = Remote::accept(&listener, true).await;
     assert_eq!(text(&remote.message().await), "queued");
+    flood.abort();
+    assert!(counted(&site, 1, DROPPED, &[]).await > 0.0);
+}
+
+#[tokio::test]
+async fn a_new_bridge_resends_the_retained_messages_that_it_dropped_while_it_subscribed() {
+    const MESSAGES: usize = 100;
+    let name = "a_new_bridge_resends_the_retained_messages_that_it_dropped_while_it_subscribed";
+    let (site, listener) = start(name).await;
+    let mut source = client(site.mqtt(1), "source").await;
+    store_retained(&mut source, MESSAGES).await;
+    site.shim(1).delay(Duration::from_millis(500));
+
+    let mut remote = Remote::accept(&listener, false).await;
+    let mut topics = BTreeSet::new();
+    while topics.len() < MESSAGES {
+        topics.insert(remote.message().await.topic);
+    }
+    assert!(counted(&site, 1, DROPPED, &[]).await > 0.0);
 }

@@ -15,7 +15,7 @@ use super::error::BridgeError;
 use super::forgotten::RESEND_TIMEOUT;
 use super::forwarder::TargetLimits;
 use super::invalid;
-use super::postponed::{Counted, Postponed};
+use super::postponed::{Overflow, Postponed};
 use super::requests::Requests;
 use crate::config::Config;
 use crate::transport::dial::{PACKET_BYTES_MAX, Stream};
@@ -311,14 +311,14 @@ impl Link {
     }
 
     /// Limits the memory of the packets that arrive while the link waits for a response.
-    pub(super) fn limit_postponed(&mut self, config: &Config, counted: Counted) {
+    pub(super) fn limit_postponed(&mut self, config: &Config, overflow: Overflow) {
         let bytes_max = incoming_bytes_max(config);
-        self.incoming.postponed.set_limit(bytes_max, counted);
+        self.incoming.postponed.set_limit(bytes_max, overflow);
     }
 
-    /// Returns whether that limit has discarded packets, which only a new connection receives again.
-    pub(super) fn has_overflowed(&self) -> bool {
-        self.incoming.postponed.has_overflowed()
+    /// Returns how many packets that limit has discarded.
+    pub(super) fn discarded(&self) -> u64 {
+        self.incoming.postponed.discarded()
     }
 
     /// Returns how often to send PINGREQ. A broker may require a shorter keep alive than the bridge

@@ -44,10 +44,6 @@ pub(super) enum BridgeError {
         "the remote broker has sent more messages than this node can hold until the cluster accepts them: lower its window"
     )]
     TooManyWaiting,
-    #[error(
-        "more QoS 0 messages were published than this node can hold until the cluster confirms the bridge's subscriptions: if this repeats, raise limits.buffers_max_bytes"
-    )]
-    SubscriptionTooSlow,
     #[error("this cluster rejected all subscriptions")]
     SubscriptionsRejected,
     #[error(

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::client::{Link, NEVER_EXPIRES, Role, persistent_connect};
 use super::error::BridgeError;
-use super::postponed::Counted;
+use super::postponed::Overflow;
 use super::subscriber::packet_ids;
 use super::{BridgeTask, POLL_INTERVAL, mapping};
 use crate::access::reserved;
@@ -155,7 +155,7 @@ pub(super) async fn open_local(
         }
     });
     let mut link = Link::open(Box::new(ours), connect, Role::Client).await?;
-    link.limit_postponed(&broker.config, Counted::Qos0Messages);
+    link.limit_postponed(&broker.config, Overflow::Qos0Messages);
     Ok(link)
 }
 

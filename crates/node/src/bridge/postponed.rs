@@ -1,8 +1,7 @@
 //! Holds the packets that arrive while a bridge waits for a response. It performs no I/O.
 //!
 //! The bridge cannot stop reading, because the response is behind those packets. Above the memory
-//! limit, the bridge therefore discards them without an acknowledgement, and reconnects afterward. The
-//! broker then resends those at QoS 1 and 2, as it does after any lost connection.
+//! limit, the bridge therefore discards packets, as [`Overflow`] describes.
 
 use std::collections::VecDeque;
 
@@ -10,14 +9,16 @@ use codec::{Packet, Qos};
 
 use super::queue::memory_bytes;
 
-/// The packets that count toward the limit.
+/// What a connection discards once its postponed packets have exceeded the limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Counted {
-    /// A remote broker may exceed the bridge's Receive Maximum, so every packet counts.
+pub(super) enum Overflow {
+    /// A remote broker may exceed the bridge's Receive Maximum. The bridge must reconnect afterward,
+    /// and the broker then resends its QoS 1 and 2 messages.
     #[default]
-    AllPackets,
-    /// This node limits its QoS 1 and 2 messages in flight. Counting those messages could make every
-    /// connection overflow, because each connection receives them again.
+    LaterPackets,
+    /// This node limits its QoS 1 and 2 messages in flight, so only QoS 0 messages count, and the
+    /// connection stays usable. The earlier ones are discarded too, because they could otherwise
+    /// replace the newer retained values that the bridge resends.
     Qos0Messages,
 }
 
@@ -27,19 +28,19 @@ pub(super) struct Postponed {
     packets: VecDeque<Packet>,
     bytes: u64,
     bytes_max: u64,
-    counted: Counted,
-    has_overflowed: bool,
+    overflow: Overflow,
+    discarded: u64,
 }
 
 impl Postponed {
-    pub(super) fn set_limit(&mut self, bytes_max: u64, counted: Counted) {
+    pub(super) fn set_limit(&mut self, bytes_max: u64, overflow: Overflow) {
         self.bytes_max = bytes_max;
-        self.counted = counted;
+        self.overflow = overflow;
     }
 
-    /// Returns whether a packet has been discarded, so that the connection must not forward messages.
-    pub(super) fn has_overflowed(&self) -> bool {
-        self.has_overflowed
+    /// Returns how many packets have been discarded.
+    pub(super) fn discarded(&self) -> u64 {
+        self.discarded
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -48,32 +49,48 @@ impl Postponed {
 
     /// Appends a packet, unless the earlier ones have exceeded the limit.
     pub(super) fn push(&mut self, packet: Packet) {
-        if self.bytes > self.bytes_max {
-            self.has_overflowed = true;
-        }
-        if !self.has_overflowed {
-            self.bytes = self.bytes.saturating_add(self.counted_bytes(&packet));
+        if !self.is_counted(&packet) {
             self.packets.push_back(packet);
+        } else if self.discarded == 0 && self.bytes <= self.bytes_max {
+            self.bytes = self.bytes.saturating_add(cost(&packet));
+            self.packets.push_back(packet);
+        } else {
+            if self.discarded == 0 && self.overflow == Overflow::Qos0Messages {
+                self.discard_qos_0_messages();
+            }
+            self.discarded = self.discarded.saturating_add(1);
         }
+    }
+
+    fn discard_qos_0_messages(&mut self) {
+        for packet in std::mem::take(&mut self.packets) {
+            if is_qos_0(&packet) {
+                self.discarded = self.discarded.saturating_add(1);
+            } else {
+                self.packets.push_back(packet);
+            }
+        }
+        self.bytes = 0;
     }
 
     pub(super) fn pop(&mut self) -> Option<Packet> {
         let packet = self.packets.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(self.counted_bytes(&packet));
+        if self.is_counted(&packet) {
+            self.bytes = self.bytes.saturating_sub(cost(&packet));
+        }
         if self.packets.is_empty() {
             self.packets.shrink_to_fit();
         }
         Some(packet)
     }
 
-    fn counted_bytes(&self, packet: &Packet) -> u64 {
-        let is_qos_0 = matches!(packet, Packet::Publish(publish) if publish.qos == Qos::AtMostOnce);
-        if is_qos_0 || self.counted == Counted::AllPackets {
-            cost(packet)
-        } else {
-            0
-        }
+    fn is_counted(&self, packet: &Packet) -> bool {
+        self.overflow == Overflow::LaterPackets || is_qos_0(packet)
     }
+}
+
+fn is_qos_0(packet: &Packet) -> bool {
+    matches!(packet, Packet::Publish(publish) if publish.qos == Qos::AtMostOnce)
 }
 
 /// Returns the memory that a packet occupies.
@@ -97,12 +114,12 @@ mod tests {
     #[test]
     fn no_packet_is_kept_behind_a_discarded_one() {
         let mut postponed = Postponed::default();
-        postponed.set_limit(cost(&message(1)), Counted::AllPackets);
+        postponed.set_limit(cost(&message(1)), Overflow::LaterPackets);
         postponed.push(message(1));
         postponed.push(message(2));
-        assert!(!postponed.has_overflowed());
+        assert_eq!(postponed.discarded(), 0);
         postponed.push(message(3));
-        assert!(postponed.has_overflowed());
+        assert!(postponed.discarded() > 0);
         assert_eq!(postponed.pop(), Some(message(1)));
         assert_eq!(postponed.pop(), Some(message(2)));
         postponed.push(message(4));
@@ -110,26 +127,31 @@ mod tests {
     }
 
     #[test]
-    fn only_qos_0_messages_overflow_a_connection_to_this_node() {
+    fn a_connection_to_this_node_discards_only_qos_0_messages() {
         let mut postponed = Postponed::default();
-        postponed.set_limit(1_000, Counted::Qos0Messages);
+        postponed.set_limit(1_000, Overflow::Qos0Messages);
         for packet_id in 1..=1_000 {
             postponed.push(message(packet_id));
         }
-        assert!(!postponed.has_overflowed());
+        assert_eq!(postponed.discarded(), 0);
         for _ in 0..1_000 {
             postponed.push(Packet::Publish(publish("t", None, Qos::AtMostOnce)));
         }
-        assert!(postponed.has_overflowed());
+        postponed.push(message(1_001));
+        assert_eq!(postponed.discarded(), 1_000);
+        for packet_id in 1..=1_001 {
+            assert_eq!(postponed.pop(), Some(message(packet_id)));
+        }
+        assert!(postponed.is_empty());
     }
 
     #[test]
     fn packets_without_content_count_toward_the_limit() {
         let mut postponed = Postponed::default();
-        postponed.set_limit(1_000, Counted::AllPackets);
+        postponed.set_limit(1_000, Overflow::LaterPackets);
         for _ in 0..1_000 {
             postponed.push(Packet::Pingresp);
         }
-        assert!(postponed.has_overflowed());
+        assert!(postponed.discarded() > 0);
     }
 }

@@ -55,17 +55,6 @@ impl<'a> Relay<'a> {
         }
     }
 
-    /// Returns an error if a connection has discarded packets while it waited for a response.
-    pub(super) fn overflow(&self) -> Option<BridgeError> {
-        if self.remote.link.has_overflowed() {
-            return Some(BridgeError::TooManyWaiting);
-        }
-        if self.outbound.as_ref()?.leg.local.has_overflowed() {
-            return Some(BridgeError::SubscriptionTooSlow);
-        }
-        None
-    }
-
     /// Forwards packets until a connection fails.
     pub(super) async fn run(&mut self) -> Result<Infallible, BridgeError> {
         if let Some(inbound) = self.inbound.as_mut().filter(|it| !it.is_postponed) {

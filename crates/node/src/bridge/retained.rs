@@ -37,13 +37,22 @@ struct Unread {
     after: Option<TopicName>,
 }
 
-/// Sends the retained messages that no queue holds for the remote broker: those at QoS 0 or, if the
-/// broker has restarted empty, those that came from it.
+/// Which retained messages to send.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Selection {
+    /// The messages of this cluster that are forwarded at QoS 0.
+    pub(super) qos_0: bool,
+    /// The messages that came from the remote broker on a topic that goes both ways. A broker that
+    /// has restarted empty needs them.
+    pub(super) received: bool,
+}
+
+/// Sends the retained messages that no queue holds for the remote broker.
 #[derive(Debug)]
 pub(super) struct Resend {
     unread: VecDeque<Unread>,
     marks: Marks,
-    selects_received: bool,
+    selection: Selection,
     /// The messages that were queued when the bridge connected. They are older, so they go first.
     backlog: u64,
     connected: Instant,
@@ -77,7 +86,7 @@ impl Resend {
         Self {
             unread,
             marks,
-            selects_received: false,
+            selection: Selection::default(),
             backlog: task.backlog(),
             connected: Instant::now(),
             last_sent: None,
@@ -87,14 +96,11 @@ impl Resend {
         }
     }
 
-    pub(super) fn cancel(&mut self) {
-        self.unread.clear();
-    }
-
-    /// Selects the messages that came from the remote broker on a topic that goes both ways.
-    pub(super) fn select_received(&mut self) {
-        self.selects_received = true;
-        self.unread.retain(|unread| unread.is_mirrored);
+    /// Chooses the messages to send. Call it once, before the first page.
+    pub(super) fn select(&mut self, selection: Selection) {
+        self.selection = selection;
+        self.unread
+            .retain(|unread| selection.qos_0 || (selection.received && unread.is_mirrored));
     }
 
     /// On topics that go both ways, leaves out the messages that the broker has received, because it
@@ -168,9 +174,9 @@ impl Resend {
             let mut publish = retained_publish(stored.message.clone());
             self.marks.remove(&mut publish);
             let is_selected = if self.marks.is_on(&stored.message) {
-                self.selects_received
+                self.selection.received && unread.is_mirrored
             } else {
-                !self.selects_received && stored.message.qos.min(unread.qos) == Qos::AtMostOnce
+                self.selection.qos_0 && stored.message.qos.min(unread.qos) == Qos::AtMostOnce
             };
             let expiry = remaining_expiry_s(stored.expires_at, now);
             publish.properties.message_expiry_interval = expiry;

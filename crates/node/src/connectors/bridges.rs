@@ -108,7 +108,7 @@ impl Activity<'_> {
     pub(crate) fn add_dropped(&self, topic: &TopicName, cause: DropCause) {
         let (name, direction, topic) = (self.name, self.direction, topic.as_str());
         tracing::warn!(name, direction, topic, reason = %cause, "bridge dropped a message");
-        count::dropped(match cause {
+        let loss = match cause {
             DropCause::TooLarge => LossCause::TooLarge,
             DropCause::Rejected(_) | DropCause::Poison | DropCause::Invalid => {
                 LossCause::BridgeRejected
@@ -116,9 +116,25 @@ impl Activity<'_> {
             DropCause::Unmapped => LossCause::BridgeUnmapped,
             DropCause::Loop => LossCause::BridgeLoop,
             DropCause::Expired => LossCause::Expired,
-        });
-        count::bridges::bridge_dropped(name, direction);
-        self.with_status(|status| status.dropped = status.dropped.saturating_add(1));
+        };
+        self.count_dropped(loss, 1);
+    }
+
+    /// Logs and counts the QoS 0 messages that exceeded the bridge's memory while it subscribed.
+    pub(crate) fn add_overflow(&self, messages: u64) {
+        tracing::warn!(
+            name = self.name,
+            direction = self.direction,
+            messages,
+            "bridge dropped QoS 0 messages while it subscribed; if this repeats, raise limits.buffers_max_bytes"
+        );
+        self.count_dropped(LossCause::QueueFull, messages);
+    }
+
+    fn count_dropped(&self, cause: LossCause, messages: u64) {
+        count::dropped_many(cause, messages);
+        count::bridges::bridge_dropped(self.name, self.direction, messages);
+        self.with_status(|status| status.dropped = status.dropped.saturating_add(messages));
     }
 
     fn with_status<T>(&self, change: impl FnOnce(&mut Status) -> T) -> T {

@@ -131,7 +131,7 @@ declare_metrics! {
          again.";
     BRIDGE_DROPPED_TOTAL: Counter = "holdfast_bridge_dropped_total" ["bridge", "direction"],
         "Messages that the bridge dropped because the receiving broker does not accept them, no \
-         topic matches, or they loop.";
+         topic matches, they loop, or they exceed its memory limit.";
     SHARED_GROUP_BACKLOG_MESSAGES: Gauge = "holdfast_shared_group_backlog_messages" ["group"],
         "QoS 1 and 2 messages that the members of a shared subscription have not acknowledged, \
          for up to 500 groups. A label has the first 256 bytes and a hash of a longer filter. All \

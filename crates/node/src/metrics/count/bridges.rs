@@ -20,9 +20,9 @@ pub(crate) fn bridge_forwarded(bridge: &str, direction: &'static str, messages: 
 }
 
 /// Counts a message that a bridge has dropped.
-pub(crate) fn bridge_dropped(bridge: &str, direction: &'static str) {
+pub(crate) fn bridge_dropped(bridge: &str, direction: &'static str, messages: u64) {
     counter!(BRIDGE_DROPPED_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
-        .increment(1);
+        .increment(messages);
 }
 
 /// Counts a refusal of a message that a bridge will send again.
