@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use codec::{Packet, Qos};
-use testkit::{Client, Cluster, ClusterOptions};
+use codec::{Ack, Packet, Qos};
+use testkit::{Cluster, ClusterOptions};
 use tokio::net::TcpListener;
 
 use super::bridge_outages::single;
@@ -12,20 +12,6 @@ use super::bridge_remotes::client;
 use super::bridge_sessions::Remote;
 use crate::harness::access::counted;
 use crate::harness::exchange::{Sent, text};
-
-const MESSAGE_BYTES: usize = 100_000;
-const DROPPED: &str = "holdfast_bridge_dropped_total";
-
-async fn store_retained(source: &mut Client, messages: usize) {
-    for index in 0..messages {
-        let payload = "x".repeat(MESSAGE_BYTES);
-        let value = Sent::new(&format!("t/{index}"), payload, Qos::AtMostOnce);
-        value.retained().publish(source, 0).await;
-        // Waiting for an acknowledgement keeps the values within the node's buffers.
-        let marker = Sent::new("marker", "x", Qos::AtLeastOnce);
-        marker.retained().publish(source, 1).await;
-    }
-}
 
 /// Starts a node whose bridge can hold 4 MiB. The node's disk can be slowed down.
 async fn start(name: &'static str) -> (Cluster, TcpListener) {
@@ -43,11 +29,19 @@ async fn start(name: &'static str) -> (Cluster, TcpListener) {
 #[tokio::test]
 async fn a_new_bridge_reads_retained_messages_only_as_it_forwards_them() {
     const MESSAGES: usize = 2_000;
+    const MESSAGE_BYTES: usize = 100_000;
     let name = "a_new_bridge_reads_retained_messages_only_as_it_forwards_them";
     let (mut site, listener) = start(name).await;
     let address = listener.local_addr().unwrap();
     let mut source = client(site.mqtt(1), "source").await;
-    store_retained(&mut source, MESSAGES).await;
+    for index in 0..MESSAGES {
+        let payload = "x".repeat(MESSAGE_BYTES);
+        let value = Sent::new(&format!("t/{index}"), payload, Qos::AtMostOnce);
+        value.retained().publish(&mut source, 0).await;
+        // Waiting for an acknowledgement keeps the values within the node's buffers.
+        let marker = Sent::new("marker", "x", Qos::AtLeastOnce);
+        marker.retained().publish(&mut source, 1).await;
+    }
 
     // The first listener holds the attempts that got no response, so the bridge gets a new listener.
     site.terminate_and_wait(1).await;
@@ -74,14 +68,16 @@ async fn a_new_bridge_reads_retained_messages_only_as_it_forwards_them() {
 }
 
 #[tokio::test]
-async fn a_bridge_drops_only_qos_0_messages_if_they_fill_its_memory_while_it_subscribes() {
-    let name = "a_bridge_drops_only_qos_0_messages_if_they_fill_its_memory_while_it_subscribes";
+async fn a_bridge_drops_only_live_qos_0_messages_if_they_fill_its_memory_while_it_subscribes() {
+    let name =
+        "a_bridge_drops_only_live_qos_0_messages_if_they_fill_its_memory_while_it_subscribes";
     let (site, listener) = start(name).await;
     let mut remote = Remote::accept(&listener, false).await;
     let mut source = client(site.mqtt(1), "source").await;
     let queued = Sent::new("t/queued", "queued", Qos::AtLeastOnce);
     queued.publish(&mut source, 1).await;
     assert_eq!(text(&remote.message().await), "queued");
+    let mut sensor = client(site.mqtt(1), "sensor").await;
     site.shim(1).delay(Duration::from_millis(500));
     drop(remote);
 
@@ -92,24 +88,27 @@ async fn a_bridge_drops_only_qos_0_messages_if_they_fill_its_memory_while_it_sub
             live.publish(&mut source, 0).await;
         }
     });
-    assert_eq!(text(&remote.message().await), "queued");
+    // The bridge drops some of these retained values too, and must resend them.
+    let mut missing = BTreeSet::new();
+    let mut tick = tokio::time::interval(Duration::from_millis(50));
+    let first = loop {
+        tokio::select! {
+            first = remote.message() => break first,
+            _ = tick.tick() => {}
+        }
+        let topic = format!("t/{}", missing.len());
+        let value = Sent::new(&topic, topic.clone(), Qos::AtMostOnce);
+        value.retained().publish(&mut sensor, 0).await;
+        missing.insert(topic);
+    };
+    assert_eq!(text(&first), "queued");
     flood.abort();
-    assert!(counted(&site, 1, DROPPED, &[]).await > 0.0);
-}
-
-#[tokio::test]
-async fn a_new_bridge_resends_the_retained_messages_that_it_dropped_while_it_subscribed() {
-    const MESSAGES: usize = 100;
-    let name = "a_new_bridge_resends_the_retained_messages_that_it_dropped_while_it_subscribed";
-    let (site, listener) = start(name).await;
-    let mut source = client(site.mqtt(1), "source").await;
-    store_retained(&mut source, MESSAGES).await;
-    site.shim(1).delay(Duration::from_millis(500));
-
-    let mut remote = Remote::accept(&listener, false).await;
-    let mut topics = BTreeSet::new();
-    while topics.len() < MESSAGES {
-        topics.insert(remote.message().await.topic);
+    site.shim(1).delay(Duration::ZERO);
+    let ack = Ack::success(first.packet_id.unwrap());
+    remote.send(&Packet::Puback(ack)).await;
+    while !missing.is_empty() {
+        let topic = remote.message().await.topic.unwrap();
+        missing.remove(topic.as_str());
     }
-    assert!(counted(&site, 1, DROPPED, &[]).await > 0.0);
+    assert!(counted(&site, 1, "holdfast_bridge_dropped_total", &[]).await > 0.0);
 }
