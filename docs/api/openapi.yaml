@@ -4314,7 +4314,7 @@ components:
             $ref: '#/components/schemas/Sink'
           type: array
         slow_fsync_ms:
-          description: The shortest recent fsync; present only while the disk is slow.
+          description: The median of the recent fsyncs; present only while the disk is slow.
           type: integer
         stalled_subscribers:
           description: Up to ten of the node's clients that have a backlog but have received nothing for 10 s, although their window is free or their input is paused.

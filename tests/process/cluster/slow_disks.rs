@@ -114,7 +114,7 @@ async fn a_node_with_a_slow_disk_stops_leading_and_no_majority_counts_on_it() {
     cluster.shim(1).delay(Duration::from_millis(160));
     // The only write that a client causes.
     let _client = publisher(&cluster, 2, "client", ProtocolVersion::V5).await;
-    shows("alerts", "Each fsync on node 1").await;
+    shows("alerts", "A typical fsync on node 1").await;
     wait_until("node 1 leads no shard", READY_WITHIN, async || {
         cluster.leaders().await.values().all(|leader| *leader != 1)
     })
@@ -129,6 +129,27 @@ async fn a_node_with_a_slow_disk_stops_leading_and_no_majority_counts_on_it() {
         cluster.leaders().await[&0] == 1
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_few_fast_writes_do_not_make_a_slow_disk_healthy() {
+    let name = "a_few_fast_writes_do_not_make_a_slow_disk_healthy";
+    let cluster = start(name, Duration::from_secs(1)).await;
+    let monitor = Monitor::start(&cluster, "probe").await;
+    let vary_for_nine_seconds = async || {
+        for _ in 0..3 {
+            cluster.shim(3).delay(Duration::from_millis(300));
+            let_pass(Duration::from_millis(2_400)).await;
+            cluster.shim(3).delay(Duration::ZERO);
+            let_pass(Duration::from_millis(600)).await;
+        }
+    };
+    vary_for_nine_seconds().await;
+    let since = monitor.now();
+    vary_for_nine_seconds().await;
+    assert_eq!(monitor.healthy_since(since), Nodes::new());
+    monitor.wait_healthy(3).await;
+    monitor.finish(&cluster, 3).await;
 }
 
 /// With the default timeouts, a node is impaired if its fsyncs take more than 125 ms.

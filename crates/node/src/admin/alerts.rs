@@ -209,7 +209,7 @@ fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
     }
     alerts.extend(report.disk.as_ref().and_then(|disk| disk_alert(node, disk)));
     alerts.extend(report.slow_fsync_ms.map(|ms| {
-        let detail = format!("Each fsync on node {node} takes at least {ms} ms");
+        let detail = format!("A typical fsync on node {node} takes {ms} ms");
         warning(AlertName::FsyncSlow, Some(node), detail)
     }));
     for certificate in &report.certificates {

@@ -63,7 +63,7 @@ pub(crate) struct Node {
     /// The node's links to its peers. Absent in earlier releases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) links: Vec<Link>,
-    /// The shortest recent fsync; present only while the disk is slow.
+    /// The median of the recent fsyncs; present only while the disk is slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) slow_fsync_ms: Option<u64>,
     /// Up to 1,000 of the node's members of shared subscriptions that have a clean session or are

@@ -4,7 +4,7 @@
 //! | This node is | If | Consequence |
 //! |---|---|---|
 //! | Distant | Another node is much closer to a majority | It avoids leading |
-//! | Slow to write | All its recent log writes were slow | It avoids leading, and is impaired |
+//! | Slow to write | Its log writes have recently been slow most of the time | It avoids leading, and is impaired |
 //! | Unsteady | It repeatedly lost its lease, or its disk stalled | It avoids leading, and is impaired for a while after each time |
 //! | Too slow | A majority that includes it could not keep a leader | It is impaired |
 //!
@@ -26,7 +26,7 @@ use crate::cluster::migration;
 use crate::delivery::waiter::CommandWaiter;
 use crate::resources::Resources;
 
-/// A round trip or write is the shortest of this period, so that load does not count as slowness.
+/// The latency of a link or disk is the shortest of this period, so that load does not add to it.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(4);
 /// A node is distant if its round trip exceeds the best one by this much, and is twice as long.
 const DISTANCE_MIN: Duration = Duration::from_millis(25);
@@ -61,7 +61,7 @@ struct Observation {
     /// The shortest that a peer reports.
     best: Option<Duration>,
     round_trip_max: Duration,
-    /// The shortest recent write to the log.
+    /// The median of the recent writes to the log.
     write: Duration,
     /// A longer write is slow.
     slow_write: Duration,
@@ -228,8 +228,9 @@ impl Resources {
         self.cluster
             .shards
             .set_reluctant(is_reluctant || migration::obstacle(&self.cluster).is_some());
+        let shortest_write = self.responsiveness.writes.lock().shortest();
         for shard in self.cluster.shards.iter() {
-            shard.set_io_latency(seen.round_trip.unwrap_or_default(), seen.write);
+            shard.set_io_latency(seen.round_trip.unwrap_or_default(), shortest_write);
         }
         match impairment {
             Some(reason) => self.cluster.health.fail(Check::Responsive, reason),
@@ -237,7 +238,7 @@ impl Resources {
         }
     }
 
-    /// Returns the shortest recent write to the log, and causes another one if that is needed.
+    /// Returns the median of the recent writes to the log, and causes another one if that is needed.
     fn measure_writes(&self) -> Duration {
         let storage = self.cluster.shards.storage_health();
         let mut writes = self.responsiveness.writes.lock();
@@ -247,7 +248,7 @@ impl Resources {
         {
             local.propose(ShardId::ZERO, &Command::Barrier, CommandWaiter::None);
         }
-        writes.shortest()
+        writes.median()
     }
 }
 

@@ -10,6 +10,8 @@ use super::SAMPLE_PERIOD;
 /// A slow write that no other has followed for this long needs a probe. Otherwise an idle node
 /// would judge its disk by one write, and notice neither a recovery nor a lasting fault.
 const PROBE_DELAY: Duration = Duration::from_secs(2);
+/// The period of the median. Writes must be slow for half of it before the disk counts as slow.
+const MEDIAN_PERIOD: Duration = Duration::from_secs(8);
 
 /// Recent observations of the log writer.
 #[derive(Debug, Default)]
@@ -34,14 +36,34 @@ impl Writes {
             self.samples.push_back((now, Duration::ZERO));
         }
         self.samples
-            .retain(|(at, _)| now.saturating_sub(*at) <= SAMPLE_PERIOD);
+            .retain(|(at, _)| now.saturating_sub(*at) <= MEDIAN_PERIOD);
         self.samples.push_back((now, took));
     }
 
     /// Returns the duration of the shortest write of the last [`SAMPLE_PERIOD`].
     pub(super) fn shortest(&self) -> Duration {
-        let durations = self.samples.iter().map(|(_, took)| *took);
-        durations.min().unwrap_or_default()
+        let (now, _) = self.samples.back().copied().unwrap_or_default();
+        let recent = self.samples.iter();
+        let recent = recent.filter(|(at, _)| now.saturating_sub(*at) <= SAMPLE_PERIOD);
+        recent.map(|(_, took)| *took).min().unwrap_or_default()
+    }
+
+    /// Returns the duration that writes have reached for more than half of the last
+    /// [`MEDIAN_PERIOD`]. Time without observations counts as fast.
+    pub(super) fn median(&self) -> Duration {
+        let mut spans = Vec::new();
+        for ((since, _), (until, took)) in self.samples.iter().zip(self.samples.iter().skip(1)) {
+            spans.push((*took, until.saturating_sub(*since)));
+        }
+        spans.sort_unstable();
+        let mut covered = Duration::ZERO;
+        for (took, span) in spans.into_iter().rev() {
+            covered = covered.saturating_add(span);
+            if covered > MEDIAN_PERIOD / 2 {
+                return took;
+            }
+        }
+        Duration::ZERO
     }
 
     /// Returns whether the caller must cause a write, because the latest one took longer than `slow`.
@@ -75,13 +97,28 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_slow_only_while_every_recent_write_is() {
+    fn the_shortest_write_is_slow_only_while_every_recent_write_is() {
         let mut writes = Writes::default();
         assert!((1..=5).all(|second| observe(&mut writes, second, second, 500) == (0, false)));
         assert_eq!(observe(&mut writes, 6, 6, 600), (500, false));
         assert_eq!(observe(&mut writes, 7, 7, 1), (1, false));
         // The process was paused during a write.
         assert_eq!(observe(&mut writes, 20, 8, 13_000), (0, false));
+    }
+
+    #[test]
+    fn the_median_ignores_a_minority_of_fast_or_slow_writes() {
+        let mut writes = Writes::default();
+        let mut median = |second, took_ms| {
+            observe(&mut writes, second, second, took_ms);
+            writes.median().as_millis()
+        };
+        assert!((1..=5).all(|second| median(second, 500) == 0));
+        assert!((6..=9).all(|second| median(second, 500) == 500));
+        assert!((10..=12).all(|second| median(second, 1) == 500));
+        assert!((13..=20).all(|second| median(second, 1) == 1));
+        // The process was paused during a write.
+        assert!((26..=28).all(|second| median(second, 6_000) == 0));
     }
 
     #[test]
