@@ -213,6 +213,26 @@ async fn an_import_permits_no_more_than_mosquitto_did() {
     }
 }
 
+#[tokio::test]
+async fn an_imported_deny_pattern_with_a_username_spares_anonymous_clients() {
+    if !Path::new(MOSQUITTO).exists() {
+        let name = "an_imported_deny_pattern_with_a_username_spares_anonymous_clients";
+        return skip(name, "the broker mosquitto is not installed");
+    }
+    let (files, ports) = (Files::new(), [Port::reserve()]);
+    let users = ["ann", "bob", SEEDER].map(|user| MALLORY.replace("mallory", user));
+    files.write("users", &users.concat());
+    files.write("acl", "pattern deny home-%u/#\npattern #\n");
+    let text = format!(
+        "user root\nlistener {} 127.0.0.1\nallow_anonymous true\npassword_file {}\nacl_file {}\n",
+        ports[0].address().port(),
+        files.path("users").display(),
+        files.path("acl").display()
+    );
+    files.write("mosquitto.conf", &text);
+    compare(&files, &ports, &text).await;
+}
+
 fn dynamic_security(random: &mut Random) -> Value {
     let mut roles = vec![json!({ "rolename": "all", "acls": [
         { "acltype": "publishClientSend", "topic": "#", "allow": true },

@@ -24,7 +24,7 @@ pub(super) struct Rules {
 }
 
 /// Converts an ACL file to TOML. The rules for anonymous clients and for users precede the
-/// `pattern` rules, which apply to all clients.
+/// `pattern` rules.
 pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> Rules {
     let mut who = "anonymous".to_owned();
     let mut is_wildcard = false;
@@ -62,6 +62,11 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> Rules {
                 if is_literal {
                     note(Warning::AclLiteralPlaceholder);
                     rule.topics = rule.topics.iter().map(|topic| widened(topic)).collect();
+                }
+                // Mosquitto skips this line for an anonymous client. Holdfast would deny that client
+                // every topic that the filter could stand for.
+                if word == "pattern" && !rule.deny.is_empty() && rest.contains("%u") {
+                    "user:*".clone_into(&mut rule.who);
                 }
                 // Skipping a deny rule would widen access.
                 if !rule.deny.is_empty() {
