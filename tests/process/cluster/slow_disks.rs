@@ -161,8 +161,8 @@ async fn a_majority_with_the_slowest_permitted_disk_survives_the_loss_of_a_leade
     let (victim, slow) = (1, 3);
     for _ in 0..scale() {
         balance_leaders(&cluster).await;
-        cluster.shim(slow).delay(Duration::from_millis(120));
         monitor.wait_healthy(slow).await;
+        cluster.shim(slow).delay(Duration::from_millis(120));
         // The victim dies while the slow node is still recording this change of leader.
         let transfer = command(&cluster, 2, "leader transfer --shard 1 --to 1").await;
         assert_eq!(transfer.code, 0);
