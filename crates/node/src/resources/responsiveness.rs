@@ -100,7 +100,7 @@ impl Judge {
         let Some(round_trip) = seen.round_trip else {
             return;
         };
-        // A change of leader takes about six writes in a row, and the node cannot renew its lease
+        // A change of leader takes several writes in a row, and the node can lose its lease
         // meanwhile. A write therefore has a lower limit than a round trip.
         if seen.write > seen.slow_write
             || round_trip > seen.round_trip_max

@@ -19,7 +19,7 @@ pub(crate) fn bridge_forwarded(bridge: &str, direction: &'static str, messages: 
         .increment(messages);
 }
 
-/// Counts a message that a bridge has dropped.
+/// Counts messages that a bridge has dropped.
 pub(crate) fn bridge_dropped(bridge: &str, direction: &'static str, messages: u64) {
     counter!(BRIDGE_DROPPED_TOTAL, "bridge" => bridge.to_owned(), "direction" => direction)
         .increment(messages);
