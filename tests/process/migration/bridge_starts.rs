@@ -88,19 +88,18 @@ async fn a_bridge_drops_only_live_qos_0_messages_if_they_fill_its_memory_while_i
             live.publish(&mut source, 0).await;
         }
     });
-    // The bridge drops some of these retained values too, and must resend them.
+    // The bridge drops some of these retained values too, and must resend them. They all precede its
+    // SUBSCRIBE, because the flood can make the node itself drop a later value (`buffers_full`).
     let mut missing = BTreeSet::new();
     let mut tick = tokio::time::interval(Duration::from_millis(50));
-    let first = loop {
-        tokio::select! {
-            first = remote.message() => break first,
-            _ = tick.tick() => {}
-        }
+    for _ in 0..4 {
+        tick.tick().await;
         let topic = format!("t/{}", missing.len());
         let value = Sent::new(&topic, topic.clone(), Qos::AtMostOnce);
         value.retained().publish(&mut sensor, 0).await;
         missing.insert(topic);
-    };
+    }
+    let first = remote.message().await;
     assert_eq!(text(&first), "queued");
     flood.abort();
     site.shim(1).delay(Duration::ZERO);
