@@ -30,6 +30,17 @@ const TOPICS: [&str; 6] = [
 ];
 /// May use every topic, and publishes the retained messages that the others try to receive.
 const SEEDER: &str = "seeder";
+const USERS: [&str; 5] = ["ann", "bob", "c+d", "#e", SEEDER];
+/// The username and the client ID of each client whose permissions are compared.
+const CLIENTS: [(&str, &str); 7] = [
+    ("", "probe-anonymous"),
+    ("ann", "probe-ann"),
+    ("bob", "probe-bob"),
+    ("c+d", "probe-plus"),
+    ("#e", "probe-hash"),
+    ("ann", "probe-ann+"),
+    ("", "probe#anonymous"),
+];
 
 /// The salt and the PBKDF2 hash of the password `pencil`, with 101 iterations.
 const PENCIL: (&str, &str) = (
@@ -46,7 +57,7 @@ fn acl(random: &mut Random) -> String {
     for _ in 0..random.below(12) {
         let access = pick(random, &["", "read ", "write ", "readwrite ", "deny "]);
         let line = match random.below(4) {
-            0 => format!("user {}", pick(random, &["ann", "bob"])),
+            0 => format!("user {}", pick(random, &["ann", "bob", "c+d"])),
             1 => format!(
                 "pattern {access}{}",
                 pick(random, &["home-%u/#", "id/%c", "a/#"])
@@ -91,8 +102,8 @@ fn configuration(random: &mut Random, files: &Files, ports: &[Port]) -> String {
     text
 }
 
-async fn login(address: SocketAddr, user: &str) -> Option<Client> {
-    let mut options = ConnectOptions::transient(format!("probe-{user}"), ProtocolVersion::V5);
+async fn login(address: SocketAddr, user: &str, client_id: &str) -> Option<Client> {
+    let mut options = ConnectOptions::transient(client_id, ProtocolVersion::V5);
     if !user.is_empty() {
         options = options.credentials(user, "pencil");
     }
@@ -103,7 +114,7 @@ async fn login(address: SocketAddr, user: &str) -> Option<Client> {
 
 /// Returns what each client may do on each listener.
 async fn permissions(ports: &[Port]) -> BTreeSet<(usize, &'static str, String)> {
-    let mut seeder = login(ports[0].address(), SEEDER)
+    let mut seeder = login(ports[0].address(), SEEDER, SEEDER)
         .await
         .expect("it may connect");
     for topic in TOPICS {
@@ -113,14 +124,14 @@ async fn permissions(ports: &[Port]) -> BTreeSet<(usize, &'static str, String)> 
     seeder.disconnect().await;
     let mut permitted = BTreeSet::new();
     for (listener, port) in ports.iter().enumerate() {
-        for user in ["", "ann", "bob"] {
-            let Some(mut client) = login(port.address(), user).await else {
+        for (user, client_id) in CLIENTS {
+            let Some(mut client) = login(port.address(), user, client_id).await else {
                 continue;
             };
-            permitted.insert((listener, user, "connect".to_owned()));
+            permitted.insert((listener, client_id, "connect".to_owned()));
             for topic in TOPICS {
                 if client.publish_qos1(1, topic, "y").await != ReasonCode::NotAuthorized {
-                    permitted.insert((listener, user, format!("publish {topic}")));
+                    permitted.insert((listener, client_id, format!("publish {topic}")));
                 }
             }
             for topic in TOPICS {
@@ -131,7 +142,11 @@ async fn permissions(ports: &[Port]) -> BTreeSet<(usize, &'static str, String)> 
                 // The retained message of the previous topic may arrive this late.
                 for publish in publishes(&packets) {
                     let received = publish.topic.unwrap();
-                    permitted.insert((listener, user, format!("receive {}", received.as_str())));
+                    permitted.insert((
+                        listener,
+                        client_id,
+                        format!("receive {}", received.as_str()),
+                    ));
                 }
             }
             client.disconnect().await;
@@ -148,7 +163,7 @@ async fn original(files: &Files, ports: &[Port]) -> BTreeSet<(usize, &'static st
         log: files.path("mosquitto.log"),
     });
     wait_until("Mosquitto listens", READY_WITHIN, async || {
-        login(ports[0].address(), SEEDER).await.is_some()
+        login(ports[0].address(), SEEDER, SEEDER).await.is_some()
     })
     .await;
     let permitted = permissions(ports).await;
@@ -169,7 +184,7 @@ async fn compare(files: &Files, ports: &[Port], input: &str) {
     let admin = Port::reserve();
     let _node = started(files, &toml, &admin);
     wait_until("the node is ready", READY_WITHIN, async || {
-        login(ports[0].address(), SEEDER).await.is_some()
+        login(ports[0].address(), SEEDER, SEEDER).await.is_some()
     })
     .await;
     let after = permissions(ports).await;
@@ -197,7 +212,7 @@ async fn an_import_permits_no_more_than_mosquitto_did() {
     for _ in 0..CONFIGURATIONS {
         let files = Files::new();
         let ports = [Port::reserve(), Port::reserve(), Port::reserve()];
-        let users = ["ann", "bob", SEEDER].map(|user| MALLORY.replace("mallory", user));
+        let users = USERS.map(|user| MALLORY.replace("mallory", user));
         let (rules, text) = (acl(&mut random), configuration(&mut random, &files, &ports));
         files.write("users", &users.concat());
         files.write("few", &users[0]);
@@ -214,13 +229,14 @@ async fn an_import_permits_no_more_than_mosquitto_did() {
 }
 
 #[tokio::test]
-async fn an_imported_deny_pattern_with_a_username_spares_anonymous_clients() {
+async fn imported_patterns_treat_missing_names_and_names_with_wildcards_as_mosquitto_did() {
     if !Path::new(MOSQUITTO).exists() {
-        let name = "an_imported_deny_pattern_with_a_username_spares_anonymous_clients";
+        let name =
+            "imported_patterns_treat_missing_names_and_names_with_wildcards_as_mosquitto_did";
         return skip(name, "the broker mosquitto is not installed");
     }
     let (files, ports) = (Files::new(), [Port::reserve()]);
-    let users = ["ann", "bob", SEEDER].map(|user| MALLORY.replace("mallory", user));
+    let users = USERS.map(|user| MALLORY.replace("mallory", user));
     files.write("users", &users.concat());
     files.write("acl", "pattern deny home-%u/#\npattern #\n");
     let text = format!(
@@ -265,6 +281,7 @@ fn dynamic_security(random: &mut Random) -> Value {
         client(SEEDER, json!([role("all")])),
         client("ann", json!([role("r1"), role("r0")])),
         client("bob", json!([role("r1")])),
+        client("c+d", json!([role("r0")])),
     ];
     let groups = json!([
         { "groupname": "g", "roles": [role("r2")], "clients": [{ "username": "bob", "priority": 1 }] },

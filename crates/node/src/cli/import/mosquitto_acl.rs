@@ -1,5 +1,6 @@
 //! Converts a Mosquitto ACL file to `[[acl]]` tables.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::mosquitto::{Keys, quoted, table};
@@ -87,6 +88,9 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> Rules {
             .any(|it| it.contains("%u"));
     let favor_anonymous =
         users.allowed.iter().any(is_anonymous) || (denies_by_name && !patterns.allowed.is_empty());
+    patterns
+        .denied
+        .extend(deny_names_with_wildcards(&patterns.allowed));
     let mut toml = String::new();
     for Group { denied, allowed } in [users, patterns] {
         for rule in denied.into_iter().chain(allowed) {
@@ -97,6 +101,32 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> Rules {
         toml,
         favor_anonymous,
     }
+}
+
+/// Returns the rules that withhold the `allowed` patterns from a client whose username or client ID
+/// contains `+` or `#`, as Mosquitto does.
+fn deny_names_with_wildcards(allowed: &[RuleText]) -> Vec<RuleText> {
+    let mut rules = Vec::new();
+    for (kind, placeholder) in [("user", "%u"), ("client", "%c")] {
+        // A filter that needs such a name matches nothing anyway.
+        let topics: BTreeSet<&String> = allowed
+            .iter()
+            .flat_map(|rule| &rule.topics)
+            .filter(|topic| !topic.contains(placeholder))
+            .collect();
+        if topics.is_empty() {
+            continue;
+        }
+        for wildcard in ['+', '#'] {
+            rules.push(RuleText {
+                who: format!("{kind}:*{wildcard}*"),
+                allow: Vec::new(),
+                deny: vec!["publish".to_owned(), "subscribe".to_owned()],
+                topics: topics.iter().copied().cloned().collect(),
+            });
+        }
+    }
+    rules
 }
 
 pub(super) fn has_placeholder(text: &str) -> bool {
