@@ -168,6 +168,24 @@ async fn a_bridge_sends_its_releases_at_once_and_repeats_only_the_unanswered_one
     remote.grant_subscription().await;
 }
 
+/// A crash can return the broker to an older copy of the session.
+#[tokio::test]
+async fn a_bridge_repeats_every_release_after_a_lost_connection() {
+    let name = "a_bridge_repeats_every_release_after_a_lost_connection";
+    let (mut site, listener, _first) = start(name).await;
+    restore(&mut site).await;
+    let mut remote = Remote::accept(&listener, true).await;
+    let answered = next_release(&mut remote).await;
+    remote.send(&Packet::Pubcomp(answered.clone())).await;
+    for _ in 1..u16::MAX {
+        next_release(&mut remote).await;
+    }
+    drop(remote);
+
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(next_release(&mut remote).await, answered);
+}
+
 #[tokio::test]
 async fn a_bridge_reconnects_to_a_broker_that_sends_messages_but_no_responses() {
     let name = "a_bridge_reconnects_to_a_broker_that_sends_messages_but_no_responses";

@@ -1,8 +1,8 @@
 //! Frees packet IDs in the remote session before a bridge forwards anything.
 //!
 //! The PUBCOMP packets can wait behind incoming messages, and Mosquitto discards them while its output
-//! queue is full. The bridge therefore sends all PUBREL packets at once, and a later connection repeats
-//! only those that got no response.
+//! queue is full. The bridge therefore sends all PUBREL packets at once. If the bridge reconnects because
+//! responses are missing, it repeats only the unanswered packets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,6 +34,14 @@ pub(super) struct Release {
 impl Release {
     pub(super) fn failures(&self) -> u32 {
         self.failures
+    }
+
+    /// Forgets the responses if the broker may have crashed. A crash can return the broker to an older
+    /// copy of the session, in which the packet IDs are still in use.
+    pub(super) fn on_disconnect(&mut self, error: &BridgeError) {
+        if !error.is_missing_response() {
+            self.completed.clear();
+        }
     }
 
     /// Returns those of `packet_ids` for which the broker at `url` has yet to respond, in order.
@@ -88,7 +96,7 @@ impl BridgeTask {
         let remaining = release.remaining(attempts.url, &sent).len();
         if remaining == sent.len() {
             release.on_no_response(&cause);
-        } else {
+        } else if cause.is_missing_response() {
             attempts.backoff = Backoff::default();
         }
         Err(BridgeError::Unreleased {
