@@ -79,15 +79,7 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> Rules {
             _ => note(Warning::AclKeyword),
         }
     }
-    let is_anonymous = |rule: &RuleText| rule.who == "anonymous";
-    let denies_by_name = users.denied.iter().any(|rule| !is_anonymous(rule))
-        || patterns
-            .denied
-            .iter()
-            .flat_map(|rule| &rule.topics)
-            .any(|it| it.contains("%u"));
-    let favor_anonymous =
-        users.allowed.iter().any(is_anonymous) || (denies_by_name && !patterns.allowed.is_empty());
+    let favor_anonymous = favors_anonymous(&users, &patterns);
     patterns
         .denied
         .extend(deny_names_with_wildcards(&patterns.allowed));
@@ -101,6 +93,18 @@ pub(super) fn convert(path: &Path, text: &str, notes: &mut Vec<Note>) -> Rules {
         toml,
         favor_anonymous,
     }
+}
+
+/// Computes [`Rules::favor_anonymous`] from the `topic` lines and the `pattern` lines.
+fn favors_anonymous(users: &Group, patterns: &Group) -> bool {
+    let is_anonymous = |rule: &RuleText| rule.who == "anonymous";
+    let denies_by_name = users.denied.iter().any(|rule| !is_anonymous(rule))
+        || patterns
+            .denied
+            .iter()
+            .flat_map(|rule| &rule.topics)
+            .any(|it| it.contains("%u"));
+    users.allowed.iter().any(is_anonymous) || (denies_by_name && !patterns.allowed.is_empty())
 }
 
 /// Returns the rules that withhold the `allowed` patterns from a client whose username or client ID
