@@ -177,7 +177,6 @@ impl BridgeTask {
             }) else {
                 continue;
             };
-            attempts.release.on_disconnect(&error);
             let mut delay = attempts.backoff.next_delay(since.elapsed());
             if error.is_closed_by_remote() && attempts.suspicion.has_suspect() {
                 delay = delay.min(SUSPECT_DELAY_MAX);

@@ -168,22 +168,31 @@ async fn a_bridge_sends_its_releases_at_once_and_repeats_only_the_unanswered_one
     remote.grant_subscription().await;
 }
 
-/// A crash can return the broker to an older copy of the session.
+/// A rate limit or a bad link can end every connection before the last response.
 #[tokio::test]
-async fn a_bridge_repeats_every_release_after_a_lost_connection() {
-    let name = "a_bridge_repeats_every_release_after_a_lost_connection";
+async fn a_bridge_finishes_its_release_although_every_connection_ends_early() {
+    let name = "a_bridge_finishes_its_release_although_every_connection_ends_early";
     let (mut site, listener, _first) = start(name).await;
     restore(&mut site).await;
-    let mut remote = Remote::accept(&listener, true).await;
-    let answered = next_release(&mut remote).await;
-    remote.send(&Packet::Pubcomp(answered.clone())).await;
-    for _ in 1..u16::MAX {
-        next_release(&mut remote).await;
+    let all: Vec<u16> = (1..=u16::MAX).collect();
+    let mut remaining = all.as_slice();
+    while !remaining.is_empty() {
+        let mut remote = Remote::accept(&listener, true).await;
+        let mut releases = Vec::new();
+        for expected in remaining {
+            let ack = next_release(&mut remote).await;
+            assert_eq!(ack.packet_id.get(), *expected);
+            releases.push(ack);
+        }
+        releases.truncate(25_000);
+        remaining = &remaining[releases.len()..];
+        for ack in releases {
+            remote.send(&Packet::Pubcomp(ack)).await;
+        }
+        if remaining.is_empty() {
+            remote.grant_subscription().await;
+        }
     }
-    drop(remote);
-
-    let mut remote = Remote::accept(&listener, true).await;
-    assert_eq!(next_release(&mut remote).await, answered);
 }
 
 #[tokio::test]

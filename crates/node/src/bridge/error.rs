@@ -85,14 +85,6 @@ impl BridgeError {
         Self::Remote(Box::new(self))
     }
 
-    /// Returns whether the bridge itself gave up waiting for a response before it began to forward.
-    pub(super) fn is_missing_response(&self) -> bool {
-        if let Self::Unreleased { cause, .. } = self {
-            return cause.is_missing_response();
-        }
-        matches!(self, Self::RequestIgnored(_) | Self::ReleaseTimeout(_))
-    }
-
     /// Returns whether the remote broker may have ended the connection only to slow the bridge down.
     pub(super) fn is_throttling(&self) -> bool {
         if let Self::Remote(cause) = self {

@@ -1,8 +1,8 @@
 //! Frees packet IDs in the remote session before a bridge forwards anything.
 //!
 //! The PUBCOMP packets can wait behind incoming messages, and Mosquitto discards them while its output
-//! queue is full. The bridge therefore sends all PUBREL packets at once. If the bridge reconnects because
-//! responses are missing, it repeats only the unanswered packets.
+//! queue is full. The bridge therefore sends all PUBREL packets at once, and a later connection repeats
+//! only those that got no response.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,9 +21,8 @@ const RESPONSE_TIMEOUTS: u32 = 4;
 /// The progress of a release. It is valid only until the bridge uses the packet IDs again.
 #[derive(Debug, Default)]
 pub(super) struct Release {
-    /// The index of the URL whose broker has responded. Another URL may lead to another session.
-    url: usize,
-    completed: BTreeSet<PacketId>,
+    /// The responses, each with the index of the URL that sent it. Another URL may lead to another session.
+    completed: BTreeSet<(usize, PacketId)>,
     /// The attempts that timed out without a response. Each one doubles the time limit, so that the
     /// bridge eventually gets past a backlog that every connection receives first.
     timeouts: u32,
@@ -36,22 +35,10 @@ impl Release {
         self.failures
     }
 
-    /// Forgets the responses if the broker may have crashed. A crash can return the broker to an older
-    /// copy of the session, in which the packet IDs are still in use.
-    pub(super) fn on_disconnect(&mut self, error: &BridgeError) {
-        if !error.is_missing_response() {
-            self.completed.clear();
-        }
-    }
-
     /// Returns those of `packet_ids` for which the broker at `url` has yet to respond, in order.
-    fn remaining(&mut self, url: usize, packet_ids: &[PacketId]) -> Vec<PacketId> {
-        if self.url != url {
-            self.url = url;
-            self.completed.clear();
-        }
+    fn remaining(&self, url: usize, packet_ids: &[PacketId]) -> Vec<PacketId> {
         let mut remaining = packet_ids.to_vec();
-        remaining.retain(|packet_id| !self.completed.contains(packet_id));
+        remaining.retain(|packet_id| !self.completed.contains(&(url, *packet_id)));
         remaining
     }
 
@@ -86,7 +73,7 @@ impl BridgeTask {
         let sent = release.remaining(attempts.url, packet_ids);
         let limit = release.time_limit(self.bridge.response_timeout);
         let responses = remote.link.release(&sent, |packet_id| {
-            release.completed.insert(packet_id);
+            release.completed.insert((attempts.url, packet_id));
         });
         let cause = match timeout(limit, responses).await {
             Ok(Ok(())) => return Ok(()),
@@ -96,7 +83,7 @@ impl BridgeTask {
         let remaining = release.remaining(attempts.url, &sent).len();
         if remaining == sent.len() {
             release.on_no_response(&cause);
-        } else if cause.is_missing_response() {
+        } else {
             attempts.backoff = Backoff::default();
         }
         Err(BridgeError::Unreleased {
@@ -115,9 +102,9 @@ mod tests {
         let [first, second, third] = [9, 2, 5].map(|number| PacketId::new(number).unwrap());
         let all = [first, second, third];
         let mut release = Release::default();
-        release.completed.insert(second);
-        assert_eq!(release.remaining(0, &all), [first, third]);
+        release.completed.insert((0, second));
         assert_eq!(release.remaining(1, &all), all);
+        assert_eq!(release.remaining(0, &all), [first, third]);
     }
 
     #[test]
