@@ -279,6 +279,8 @@ impl Link {
         }
         self.incoming.last_received = Instant::now();
         let mut tick = interval(TICK_INTERVAL);
+        // After a failed write, the responses that preceded the end of the connection can still be read.
+        let mut can_write = true;
         while !requests.is_empty() {
             tokio::select! {
                 packet = self.incoming.read() => {
@@ -291,7 +293,9 @@ impl Link {
                         self.incoming.postponed.push(packet);
                     }
                 }
-                written = self.outgoing.flush(), if self.outgoing.needs_flush => written?,
+                written = self.outgoing.flush(), if can_write && self.outgoing.needs_flush => {
+                    can_write = written.is_ok();
+                }
                 _ = tick.tick() => {
                     if let Some(request) = requests.overdue(PING_INTERVAL, Instant::now()) {
                         return Err(BridgeError::RequestIgnored(request));
@@ -470,6 +474,30 @@ impl Outgoing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_failed_write_does_not_hide_the_responses_that_have_arrived() {
+        let version = ProtocolVersion::V311;
+        let packet_ids: Vec<PacketId> = (1..=200).flat_map(PacketId::new).collect();
+        let answered = &packet_ids[..100];
+        let connack = [0x20, 2, 1, 0];
+        let mut responses = BytesMut::from(connack.as_slice());
+        for packet_id in answered {
+            let pubcomp = Packet::Pubcomp(Ack::success(*packet_id));
+            encode(&pubcomp, version, &mut responses).unwrap();
+        }
+        let (stream, mut broker) = tokio::io::duplex(1024);
+        broker.write_all(&responses).await.unwrap();
+        let connect = persistent_connect(version, Utf8::try_from("site").unwrap(), false);
+        let link = Link::open(Box::new(stream), connect, Role::Client).await;
+        let mut link = link.unwrap();
+        drop(broker);
+
+        let mut released = Vec::new();
+        let result = link.release(&packet_ids, |id| released.push(id)).await;
+        assert!(matches!(result, Err(BridgeError::Closed)));
+        assert_eq!(released, answered);
+    }
 
     #[test]
     fn a_node_with_little_memory_accepts_fewer_messages_from_the_remote_broker() {
