@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt as _, StreamExt as _};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
@@ -28,13 +29,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(18);
 /// The largest packet that the protocol allows.
 pub(crate) const PACKET_BYTES_MAX: usize = 268_435_460;
-/// The size of the buffer between the WebSocket and the client.
+/// The size of each direction's buffer between the WebSocket and the client.
 const PIPE_BYTES: usize = 64 * 1024;
 
 /// The byte stream of an MQTT client.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for S {}
+
+type Socket = WebSocketStream<Box<dyn Stream>>;
 
 /// Why [`dial`] failed.
 #[derive(Debug, thiserror::Error)]
@@ -135,37 +138,107 @@ async fn upgrade(
         .max_message_size(Some(PACKET_BYTES_MAX));
     let (socket, _) =
         tokio_tungstenite::client_async_with_config(request, stream, Some(config)).await?;
-    let (client, pipe) = tokio::io::duplex(PIPE_BYTES);
-    tokio::spawn(relay(socket, pipe));
-    Ok(Box::new(client))
+    Ok(relay(socket))
 }
 
-/// Copies bytes in both directions until either side closes. The client then reads end of file.
-async fn relay(mut socket: WebSocketStream<Box<dyn Stream>>, pipe: tokio::io::DuplexStream) {
-    let (mut from_client, mut to_client) = tokio::io::split(pipe);
-    let mut buffer = vec![0; PIPE_BYTES];
+/// Returns a byte stream for `socket`. As on a TCP connection, neither direction waits for the other,
+/// and the client can read what has arrived after a write has failed.
+fn relay(socket: Socket) -> Box<dyn Stream> {
+    let (outgoing, incoming) = socket.split();
+    let (reader, to_client) = tokio::io::duplex(PIPE_BYTES);
+    let (writer, from_client) = tokio::io::duplex(PIPE_BYTES);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = receive(incoming, to_client) => {}
+            // An error disables only this branch.
+            Ok(()) = send(from_client, outgoing) => {}
+        }
+    });
+    Box::new(tokio::io::join(reader, writer))
+}
+
+/// Copies the broker's bytes until either side closes. The client then reads end of file.
+async fn receive(mut incoming: SplitStream<Socket>, mut to_client: DuplexStream) {
     loop {
-        let is_open = tokio::select! {
-            message = socket.next() => match message {
-                Some(Ok(Message::Binary(bytes))) => to_client.write_all(&bytes).await.is_ok(),
-                Some(Ok(Message::Close(_)) | Err(_)) | None => false,
-                // The next call on the socket responds to a ping.
-                Some(Ok(_)) => true,
-            },
-            read = from_client.read(&mut buffer) => match buffer.get(..read.unwrap_or(0)) {
-                None | Some([]) => {
-                    // An error means that the peer has already disconnected.
-                    drop(socket.close(None).await);
-                    false
-                }
-                Some(bytes) => {
-                    let message = Message::Binary(Bytes::copy_from_slice(bytes));
-                    socket.send(message).await.is_ok()
-                }
-            },
+        let is_open = match incoming.next().await {
+            Some(Ok(Message::Binary(bytes))) => to_client.write_all(&bytes).await.is_ok(),
+            Some(Ok(Message::Close(_)) | Err(_)) | None => false,
+            // The next call on the socket responds to a ping.
+            Some(Ok(_)) => true,
         };
         if !is_open {
             return;
+        }
+    }
+}
+
+/// Copies the client's bytes until the client closes, and then sends a close frame.
+///
+/// # Errors
+/// The connection fails. The client's next write then fails too.
+async fn send(
+    mut from_client: DuplexStream,
+    mut outgoing: SplitSink<Socket, Message>,
+) -> Result<(), tungstenite::Error> {
+    let mut buffer = vec![0; PIPE_BYTES];
+    loop {
+        let length = from_client.read(&mut buffer).await?;
+        let bytes = buffer.get(..length).unwrap_or_default();
+        if bytes.is_empty() {
+            return outgoing.close().await;
+        }
+        let message = Message::Binary(Bytes::copy_from_slice(bytes));
+        outgoing.send(message).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tungstenite::protocol::Role;
+
+    use super::*;
+
+    const NETWORK_BYTES: usize = 4 * PIPE_BYTES;
+    const LIMIT: Duration = Duration::from_secs(30);
+
+    async fn connection() -> (Box<dyn Stream>, Socket) {
+        let (near, far) = tokio::io::duplex(NETWORK_BYTES);
+        let near = Socket::from_raw_socket(Box::new(near), Role::Client, None).await;
+        let far = Socket::from_raw_socket(Box::new(far), Role::Server, None).await;
+        (relay(near), far)
+    }
+
+    #[tokio::test]
+    async fn a_blocked_write_does_not_delay_incoming_bytes() {
+        let (mut client, mut broker) = connection().await;
+        client.write_all(&vec![0; NETWORK_BYTES + 1]).await.unwrap();
+        broker.send(Message::binary(vec![7])).await.unwrap();
+        assert_eq!(timeout(LIMIT, client.read_u8()).await.unwrap().unwrap(), 7);
+    }
+
+    #[tokio::test]
+    async fn a_failed_write_is_reported_and_loses_no_incoming_bytes() {
+        let (mut client, mut broker) = connection().await;
+        let sent = vec![7; 2 * PIPE_BYTES];
+        broker.send(Message::binary(sent.clone())).await.unwrap();
+        drop(broker);
+        let written = timeout(LIMIT, client.write_all(&vec![0; NETWORK_BYTES])).await;
+        assert_eq!(
+            written.unwrap().unwrap_err().kind(),
+            io::ErrorKind::BrokenPipe
+        );
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, sent);
+    }
+
+    #[tokio::test]
+    async fn a_client_that_closes_sends_its_last_bytes_and_a_close_frame() {
+        let (mut client, mut broker) = connection().await;
+        client.write_u8(7).await.unwrap();
+        drop(client);
+        for expected in [Message::binary(vec![7]), Message::Close(None)] {
+            assert_eq!(broker.next().await.unwrap().unwrap(), expected);
         }
     }
 }
