@@ -19,6 +19,8 @@ pub(crate) struct Row {
     pub(crate) reaches: BTreeSet<NodeId>,
     /// Its log votes in every shard.
     pub(crate) votes: bool,
+    /// The node is joining or leaving, so it gains or loses its vote in one shard at a time.
+    pub(crate) is_in_transition: bool,
     /// It serves clients now.
     pub(crate) serves: bool,
 }
@@ -49,9 +51,11 @@ pub(crate) fn choose(
         .map(|(from, row)| mask(&|to, _| to == *from || row.reaches.contains(to)));
     let reached: Vec<u32> = reached.collect();
     let (voters, serving) = (mask(&|_, row| row.votes), mask(&|_, row| row.serves));
+    // A quorum can list a node for a log that the node has lost, so being listed is not enough.
+    let eligible = mask(&|_, row| row.votes || row.is_in_transition);
     let quorums = quorums.iter().map(|quorum| {
         (
-            voters & mask(&|node, _| quorum.contains(node)),
+            eligible & mask(&|node, _| quorum.contains(node)),
             quorum.len(),
         )
     });
@@ -106,6 +110,7 @@ mod tests {
                 .map(NodeId)
                 .collect(),
             votes: true,
+            is_in_transition: false,
             serves: serving.contains(&NodeId(from)),
         };
         (1..=count).map(|from| (NodeId(from), row(from))).collect()

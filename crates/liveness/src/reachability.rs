@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use crate::Clock;
 use crate::choice::{Matrix, Row};
 use crate::report::{DiskSpeed, NodeReport, ReachedPeer, Role};
+use crate::serving_set::Replicas;
 
 /// The transport's knowledge of this node's outgoing connections.
 pub trait Connections: Debug + Send + Sync {
@@ -264,13 +265,14 @@ impl Reachability {
     }
 
     /// Returns the rows of this node and of the members that have reported recently.
-    pub(crate) fn matrix(&self, is_member: impl Fn(NodeId) -> bool) -> Matrix {
+    pub(crate) fn matrix(&self, replicas: &Replicas) -> Matrix {
         let state = self.state();
         let own = self.own_report(&state);
         let reports = self.recent(&state).map(|(report, _)| report).chain([&own]);
         let reports = reports.map(|report| (report.node, report));
-        let reports: BTreeMap<NodeId, &NodeReport> =
-            reports.filter(|(node, _)| is_member(*node)).collect();
+        let reports: BTreeMap<NodeId, &NodeReport> = reports
+            .filter(|(node, _)| replicas.members.contains(node))
+            .collect();
         // A link to an earlier process of a node does not apply to the current one.
         let target = |reached: &ReachedPeer| {
             let (node, report) = reports.get_key_value(&reached.node)?;
@@ -279,6 +281,7 @@ impl Reachability {
         let row = |report: &NodeReport| Row {
             reaches: report.reaches.iter().filter_map(target).collect(),
             votes: report.role.votes,
+            is_in_transition: replicas.uncounted.contains(&report.node),
             serves: report.role.serves,
         };
         reports

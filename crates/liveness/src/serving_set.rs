@@ -20,6 +20,8 @@ use crate::{Liveness, PAUSE_MAX};
 pub struct Replicas {
     /// All members, including this node.
     pub members: BTreeSet<NodeId>,
+    /// The members that do not count toward a lease, because they are joining or leaving.
+    pub uncounted: BTreeSet<NodeId>,
     /// The incarnation of each node that is not declared down.
     pub live: BTreeMap<NodeId, Incarnation>,
     /// The sets of which a majority must serve: the voters of each shard, and the counted members.
@@ -122,9 +124,7 @@ impl Liveness {
     /// Records this node's role, and chooses the serving set from the current matrix.
     pub fn serving_set(&self, role: Role, replicas: &Replicas) -> ServingSet {
         self.reachability.set_role(role);
-        let matrix = self
-            .reachability
-            .matrix(|node| replicas.members.contains(&node));
+        let matrix = self.reachability.matrix(replicas);
         let mut quorums = &replicas.quorums;
         let mut candidates = matrix.clone();
         candidates.retain(|node, _| !self.reachability.is_stalled(*node));

@@ -103,6 +103,7 @@ impl Node {
             quorums: [members.clone()].into(),
             led_quorums: [members.clone()].into(),
             leaders: [id(leader)].into(),
+            uncounted: BTreeSet::new(),
             members,
         }
     }

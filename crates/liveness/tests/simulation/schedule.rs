@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::Rng;
 
 use crate::network::{ms, now};
-use crate::node::{Node, State, TIMEOUTS};
+use crate::node::{Node, State, TIMEOUTS, id};
 use crate::world::World;
 
 /// G11 applies while a round trip takes at most 35% of the lease.
@@ -15,6 +15,10 @@ const HEALTHY_DELAY_MAX_MS: u64 = 150;
 /// Returns the events of a schedule, and the first violation.
 pub(crate) fn run(seed: u64) -> (Vec<String>, Result<(), String>) {
     let mut world = World::new(seed, if seed.is_multiple_of(2) { 3 } else { 5 });
+    if seed.is_multiple_of(3) {
+        // In a cluster of five, these nodes are joining or leaving.
+        world.in_transition = [id(3), id(4)].into();
+    }
     let result = if seed % 4 < 2 {
         world.lasting_fault()
     } else {

@@ -1,9 +1,10 @@
 //! The nodes of one cluster, their network, and a model of the Raft group of shard 0.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use liveness::{Failure, Grant, POLL_INTERVAL, RENEW_INTERVAL, Reason};
-use raft_store::Incarnation;
+use raft_store::{Incarnation, NodeId};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -17,6 +18,8 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) committed: Incarnations,
     pub(crate) leader: usize,
+    /// The nodes that vote in shard 0 but not in every shard, as they do while they join or leave.
+    pub(crate) in_transition: BTreeSet<NodeId>,
     /// When the leader could last commit.
     led_at: Duration,
     /// For each node, when each peer last granted it a lease.
@@ -38,6 +41,7 @@ impl World {
             network: Network::default(),
             committed,
             leader: random.random_range(0..size),
+            in_transition: BTreeSet::new(),
             led_at: now(),
             granted_at: vec![vec![Duration::ZERO; size]; size],
             declared_at: vec![Duration::ZERO; size],
@@ -171,8 +175,11 @@ impl World {
 
     fn poll(&mut self, number: usize) {
         let (node, leads) = (&mut self.nodes[number], number == self.leader);
-        let replicas = node.replicas(self.leader);
-        let set = node.liveness.serving_set(node.role(), &replicas);
+        let mut replicas = node.replicas(self.leader);
+        replicas.uncounted.clone_from(&self.in_transition);
+        let mut role = node.role();
+        role.votes = !self.in_transition.contains(&id(number));
+        let set = node.liveness.serving_set(role, &replicas);
         let must_step_down = node.liveness.follow_serving_set(&set, &replicas);
         let voters = [replicas.members.clone()];
         let may_begin =

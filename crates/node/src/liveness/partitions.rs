@@ -54,8 +54,10 @@ pub(super) fn why_partitioned(monitor: &Monitor) -> Option<String> {
 pub(super) fn replicas(cluster: &Cluster) -> Replicas {
     let members = cluster.members();
     let counted = BTreeSet::from([members.counted().collect()]);
+    let uncounted = members.members.iter().filter(|(_, member)| !member.counts);
     let mut replicas = Replicas {
         members: members.members.keys().copied().collect(),
+        uncounted: uncounted.map(|(node, _)| *node).collect(),
         live: cluster.live_nodes(),
         quorums: counted.clone(),
         led_quorums: counted,
