@@ -358,6 +358,35 @@ fn an_unreachable_leader_hands_over_although_it_has_missed_a_removal() {
     cases::run(vec![case], 1, async |case: Case| case.play(name).await);
 }
 
+/// The new node votes in only some shards, and the others cannot promote it until their leader is replaced.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_majority_serves_if_two_leaders_lose_their_link_while_a_node_joins() {
+    let name = "a_majority_serves_if_two_leaders_lose_their_link_while_a_node_joins";
+    let growing = ClusterOptions {
+        nodes: 4,
+        founders: 3,
+        shards: 8,
+        ..options()
+    };
+    let (mut cluster, monitor) = start_growing(name, growing).await;
+    insist(&cluster, 1, &add(&cluster, &[4])).await;
+    cluster.restart(4);
+    let log = || std::fs::read_to_string(cluster.log_file(3)).unwrap();
+    let is_promoting = async || log().contains("set_voters");
+    wait_until("node 3 promotes the new node", READY_WITHIN, is_promoting).await;
+
+    let since = monitor.now();
+    let mut topology = Topology::new(&[1, 2, 3]);
+    for (from, to) in [(1, 3), (3, 1)] {
+        cluster.block(from, to, Firewall::Drop);
+        topology.blocked.insert((from, to));
+    }
+    expect_majority((&cluster, &monitor), since, &topology, &[4].into()).await;
+    cluster.heal();
+    wait_members(&cluster, 1, &[1, 2, 3, 4]).await;
+    expect_recovery(&cluster, monitor, &[1, 2, 3, 4]).await;
+}
+
 /// The table above would prove nothing if it excused its cases.
 #[test]
 fn only_changes_through_one_or_two_voters_are_excused_from_serving() {
