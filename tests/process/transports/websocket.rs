@@ -5,6 +5,7 @@ use codec::{Decoder, Limits, Packet, ProtocolVersion, ReasonCode, encode};
 use testkit::ports::Port;
 use testkit::{Cluster, VERSIONS};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
+use tokio::net::TcpSocket;
 use tokio_rustls::rustls::version;
 
 use super::{IN_TIME, expect_rejected, listener, node, tcp, tls, transient};
@@ -90,26 +91,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
     }
 }
 
+/// Encodes a client's frame whose length fits into two bytes.
+fn masked_frame(first: u8, payload: &[u8]) -> Vec<u8> {
+    let mask = [0xA5, 0x5A, 0x0F, 0xF0];
+    let mut frame = vec![first];
+    match u8::try_from(payload.len()) {
+        Ok(length) if length < 126 => frame.push(0x80 | length),
+        _ => {
+            frame.push(0x80 | 126);
+            frame.extend(u16::try_from(payload.len()).unwrap().to_be_bytes());
+        }
+    }
+    frame.extend(mask);
+    let masked = payload.iter().zip(mask.iter().cycle());
+    frame.extend(masked.map(|(byte, key)| byte ^ key));
+    frame
+}
+
 impl<S: AsyncWrite + Unpin> Frames<S> {
     async fn send(&mut self, first: u8, payload: &[u8]) {
         self.try_send(first, payload).await.unwrap();
     }
 
-    /// Sends a frame that fits into one byte of length, or two.
     async fn try_send(&mut self, first: u8, payload: &[u8]) -> std::io::Result<()> {
-        let mask = [0xA5, 0x5A, 0x0F, 0xF0];
-        let mut frame = vec![first];
-        match u8::try_from(payload.len()) {
-            Ok(length) if length < 126 => frame.push(0x80 | length),
-            _ => {
-                frame.push(0x80 | 126);
-                frame.extend(u16::try_from(payload.len()).unwrap().to_be_bytes());
-            }
-        }
-        frame.extend(mask);
-        let masked = payload.iter().zip(mask.iter().cycle());
-        frame.extend(masked.map(|(byte, key)| byte ^ key));
-        self.0.write_all(&frame).await?;
+        self.0.write_all(&masked_frame(first, payload)).await?;
         self.0.flush().await
     }
 }
@@ -360,14 +365,17 @@ async fn a_close_frame_does_not_overtake_what_was_sent_before() {
 async fn who_still_sends_can_read_why_its_websocket_is_closed() {
     let (_cluster, port) = ws("who_still_sends_can_read_why_its_websocket_is_closed").await;
     let version = ProtocolVersion::V5;
-    let mut frames = Frames::open(tcp(port.address()).await).await;
+    // The broker discards input for only a second, which masking could use up on a busy machine.
+    let flood = masked_frame(FINAL | BINARY, &[0xC0; 60_000]).repeat(50);
+    // The flood exceeds this buffer, so the write succeeds only if the broker keeps reading.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_send_buffer_size(200_000).unwrap();
+    let mut frames = Frames::open(socket.connect(port.address()).await.unwrap()).await;
     frames.send(FINAL | BINARY, &connect(version)).await;
     frames.expect_connack(version).await;
     // A second CONNECT [MQTT-3.1.0-2], and much more.
     frames.send(FINAL | BINARY, &connect(version)).await;
-    for _ in 0..50 {
-        frames.send(FINAL | BINARY, &[0xC0; 60_000]).await;
-    }
+    frames.0.write_all(&flood).await.unwrap();
     match frames.packet(version).await {
         Packet::Disconnect(disconnect) => {
             assert_eq!(disconnect.reason_code, ReasonCode::ProtocolError);
