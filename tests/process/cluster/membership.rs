@@ -255,7 +255,17 @@ async fn changes_that_make_no_sense_are_refused_with_what_to_do() {
     .await;
     remove(&cluster, 1, &["9"]).await;
     refused(&["remove", "2"], "start the others first").await;
-    remove(&cluster, 1, &["3"]).await;
+    let partial = run(&["members", "remove", "3", "8", "--url", &url]).await;
+    assert!(
+        partial.code != 0 && partial.error.contains("node 8"),
+        "{}",
+        partial.error
+    );
+    assert_eq!(partial.out.trim(), "node 3 is leaving");
+    wait_until("node 3 has left", IN_TIME, async || {
+        members(&cluster, 1).await.len() == 2
+    })
+    .await;
     // The node itself is asked, and does not hear of the end.
     add(&mut cluster, 1, &[4]).await;
     remove(&cluster, 4, &["4"]).await;

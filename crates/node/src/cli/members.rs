@@ -154,9 +154,26 @@ fn add(api: &Api, members: &[String], wait_s: u32, format: OutputFormat) -> Resu
 }
 
 fn remove(api: &Api, nodes: &[u16], wait_s: u32, format: OutputFormat) -> Result<(), CliError> {
-    for node in nodes {
-        api.delete::<MemberRemoved>(&format!("/api/v1/cluster/members/{node}"))?;
+    let mut accepted = Vec::new();
+    for &node in nodes {
+        if let Err(error) = api.delete::<MemberRemoved>(&format!("/api/v1/cluster/members/{node}"))
+        {
+            // The earlier removals continue, so the operator must learn about them.
+            report_removals(api, &accepted, 0, format)?;
+            return Err(error);
+        }
+        accepted.push(node);
     }
+    report_removals(api, &accepted, wait_s, format)
+}
+
+/// Prints the state of each node, after waiting up to `wait_s` for the node to leave.
+fn report_removals(
+    api: &Api,
+    nodes: &[u16],
+    wait_s: u32,
+    format: OutputFormat,
+) -> Result<(), CliError> {
     for &node in nodes {
         let (membership, text) = if wait_s == 0 {
             (Membership::Leaving, format!("node {node} is leaving"))
