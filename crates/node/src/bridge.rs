@@ -88,6 +88,8 @@ struct Attempts {
     suspicion: Suspicion,
     /// Consecutive connections that ended right after retained messages were sent again.
     failed_resends: u32,
+    /// Connections on which a repeated PUBREC got no response.
+    failed_pubrecs: u32,
     release: Release,
     /// The retained messages that the remote broker is known to have received.
     confirmed: Versions,
@@ -239,10 +241,8 @@ impl BridgeTask {
         };
         let mut relay = Relay::new(&self.broker, remote, self.bridge.response_timeout);
         if let Some(task) = incoming {
-            if !task.unreleased_ids().is_empty() {
-                relay.remote.link.verify_session().await?;
-            }
-            relay.inbound = Some(task.open_inbound(&relay.remote, &record, attempts).await?);
+            let opened = task.open_inbound(&mut relay.remote, &record, attempts);
+            relay.inbound = Some(opened.await?);
         }
         if let Some(task) = outgoing {
             let opened = task.open_outbound(&relay.remote, &record, is_new, attempts);
@@ -265,6 +265,7 @@ impl BridgeTask {
             {
                 attempts.backoff = Backoff::default();
             }
+            attempts.failed_pubrecs = inbound.open_handshakes.failures();
             attempts.incoming = inbound.leg.progress;
         }
         if let Some(Outbound { leg, resend, .. }) = relay.outbound {
@@ -321,10 +322,11 @@ impl BridgeTask {
 
     async fn open_inbound(
         &self,
-        remote: &Remote,
+        remote: &mut Remote,
         record: &Record,
         attempts: &Attempts,
     ) -> Result<Inbound<'_>, BridgeError> {
+        let is_silent = !self.unreleased_ids().is_empty() && remote.link.resends_nothing().await?;
         self.prepare_session().await?;
         let connack = &remote.link.connack;
         let local = self.connect_local(!connack.session_present).await?;
@@ -343,12 +345,21 @@ impl BridgeTask {
         Record::set_filters(&self.broker, &self.bridge, subscriber.filters()).await?;
         let marks = record.marks(&self.bridge);
         let forwarder = Forwarder::new(self.mappings(), marks.clone(), local.limits());
+        let mut is_postponed = self.lacks_echoes(record) && connack.session_present;
+        let now = Instant::now();
+        let mut open_handshakes =
+            OpenHandshakes::new(self.unreleased_ids(), attempts.failed_pubrecs, now);
+        if is_silent {
+            let packet_ids = open_handshakes.on_overdue(now);
+            is_postponed |= !packet_ids.is_empty();
+            remote.link.enqueue_pubrecs(&packet_ids)?;
+        }
         Ok(Inbound {
             leg: Leg::new(self, local, forwarder, attempts.incoming.clone()),
             subscriber,
             echoes: Echoes::new(marks),
-            open_handshakes: OpenHandshakes::new(self.unreleased_ids(), Instant::now()),
-            is_postponed: self.lacks_echoes(record) && connack.session_present,
+            open_handshakes,
+            is_postponed,
         })
     }
 

@@ -14,7 +14,7 @@ use super::bridge_outages::{bridged, single, wait_state};
 use super::bridge_remotes::client;
 use super::bridges::IN_TIME;
 use crate::cli::commands::ask;
-use crate::harness::exchange::{Sent, take_up_to, texts};
+use crate::harness::exchange::Sent;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 
@@ -106,58 +106,11 @@ impl Remote {
     }
 }
 
-async fn start(name: &'static str, topic: &str) -> (Cluster, TcpListener) {
+pub(super) async fn start(name: &'static str, topic: &str) -> (Cluster, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let site = bridged(name, address, &[topic], "exact_client_id = \"site\"").await;
     (site, listener)
-}
-
-#[tokio::test]
-async fn a_new_message_under_an_unreleased_packet_id_is_no_duplicate() {
-    let name = "a_new_message_under_an_unreleased_packet_id_is_no_duplicate";
-    let (site, listener) = start(name, "t in 2").await;
-    let mut inside = client(site.mqtt(1), "inside").await;
-    inside.subscribe("t", Qos::ExactlyOnce).await;
-    // The DUP flags are misleading, and only the silence shows that the third session is a new one.
-    for (payload, dup) in [("old", false), ("old", false), ("new", true)] {
-        let mut remote = Remote::accept(&listener, true).await;
-        if payload == "new" {
-            remote.wait_for(PacketType::Pingreq).await;
-            remote.send(&Packet::Pingresp).await;
-            remote.wait_for(PacketType::Subscribe).await;
-        }
-        remote
-            .send(&Sent::new("t", payload, Qos::ExactlyOnce).packet(1, dup))
-            .await;
-        remote.wait_for(PacketType::Pubrec).await;
-    }
-    assert_eq!(texts(&take_up_to(&mut inside, "new").await), ["old", "new"]);
-}
-
-#[tokio::test]
-async fn a_remote_broker_may_reuse_the_packet_id_of_a_handshake_that_it_has_forgotten() {
-    let name = "a_remote_broker_may_reuse_the_packet_id_of_a_handshake_that_it_has_forgotten";
-    let (site, listener) = start(name, "t in 2").await;
-    let mut inside = client(site.mqtt(1), "inside").await;
-    inside.subscribe("t", Qos::ExactlyOnce).await;
-    let before = vec![(1, "expired", false), (2, "resent", false)];
-    let after = vec![
-        (2, "resent", true),
-        (3, "new", false),
-        (1, "reused", false),
-        (4, "last", false),
-    ];
-    for messages in [before, after] {
-        let mut remote = Remote::accept(&listener, true).await;
-        for (packet_id, payload, dup) in messages {
-            let message = Sent::new("t", payload, Qos::ExactlyOnce);
-            remote.send(&message.packet(packet_id, dup)).await;
-            remote.wait_for(PacketType::Pubrec).await;
-        }
-    }
-    let received = texts(&take_up_to(&mut inside, "last").await);
-    assert_eq!(received, ["expired", "resent", "new", "reused", "last"]);
 }
 
 #[tokio::test]

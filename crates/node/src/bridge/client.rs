@@ -188,16 +188,14 @@ impl Link {
         }
     }
 
-    /// Checks a Session Present flag, given that the earlier session had unfinished QoS 2 messages for the
-    /// bridge. The flag is also set for a session that was created by an attempt whose CONNACK was lost.
-    /// That session has no subscription yet, and stays silent, while the earlier one must resend
-    /// [MQTT-4.4.0-1].
+    /// Returns whether the broker reports a session, but resends nothing [MQTT-4.4.0-1]. Such a session may
+    /// have been created by an attempt whose CONNACK was lost.
     ///
     /// # Errors
     /// The connection fails, or the broker does not respond in time.
-    pub(super) async fn verify_session(&mut self) -> Result<(), BridgeError> {
+    pub(super) async fn resends_nothing(&mut self) -> Result<bool, BridgeError> {
         if !self.connack.session_present || !self.incoming.postponed.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         let first = if let Ok(packet) = timeout(RESEND_TIMEOUT, self.incoming.next()).await {
             packet?
@@ -208,11 +206,10 @@ impl Link {
             self.incoming.next_unless_silent().await?
         };
         if first == Packet::Pingresp {
-            self.connack.session_present = false;
-        } else {
-            self.incoming.postponed.push(first);
+            return Ok(true);
         }
-        Ok(())
+        self.incoming.postponed.push(first);
+        Ok(false)
     }
 
     /// Removes subscriptions, one per packet because some brokers limit that number.
@@ -378,6 +375,14 @@ impl Link {
     pub(super) fn enqueue(&mut self, packet: &Packet) -> Result<(), BridgeError> {
         self.requests.on_sent(packet);
         self.outgoing.enqueue(packet)
+    }
+
+    /// Appends a PUBREC for each packet identifier to the output buffer.
+    pub(super) fn enqueue_pubrecs(&mut self, packet_ids: &[PacketId]) -> Result<(), BridgeError> {
+        for packet_id in packet_ids {
+            self.enqueue(&Packet::Pubrec(Ack::success(*packet_id)))?;
+        }
+        Ok(())
     }
 
     pub(super) fn is_full(&self) -> bool {

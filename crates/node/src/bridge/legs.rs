@@ -8,7 +8,7 @@ use super::BridgeTask;
 use super::client::Link;
 use super::echoes::{AssumedEchoes, Echoes};
 use super::error::BridgeError;
-use super::forgotten::OpenHandshakes;
+use super::forgotten::{Action, OpenHandshakes};
 use super::forwarder::{Forwarder, Output};
 use super::record::Record;
 use super::retained::Resend;
@@ -32,8 +32,8 @@ pub(super) struct Inbound<'a> {
     pub(super) subscriber: Subscriber,
     pub(super) echoes: Echoes,
     pub(super) open_handshakes: OpenHandshakes,
-    /// Whether SUBSCRIBE waits for the outgoing backlog. It makes the remote broker repeat its retained
-    /// messages, which would otherwise replace the newer ones in that backlog.
+    /// Whether SUBSCRIBE waits for the open handshakes, or for the outgoing backlog. SUBSCRIBE makes the remote
+    /// broker repeat its retained messages, which would otherwise replace the newer ones in that backlog.
     pub(super) is_postponed: bool,
 }
 
@@ -147,8 +147,12 @@ impl Inbound<'_> {
         packet: Packet,
         remote: &mut Link,
     ) -> Result<(), BridgeError> {
-        let forgotten = self.open_handshakes.on_packet(&packet, Instant::now());
-        self.leg.local.release(&forgotten, |_| {}).await?;
+        let action = self.open_handshakes.on_packet(&packet, Instant::now());
+        match &action {
+            Action::Release(packet_ids) => self.leg.local.release(packet_ids, |_| {}).await?,
+            Action::RepeatPubrec(packet_ids) => remote.enqueue_pubrecs(packet_ids)?,
+            Action::Forward | Action::Skip => {}
+        }
         let forwarder = &mut self.leg.forwarder;
         let outputs = match packet {
             Packet::Suback(suback) => {
@@ -159,7 +163,9 @@ impl Inbound<'_> {
                 self.subscriber.on_unsuback(unsuback.packet_id);
                 return self.subscribe(remote).await;
             }
-            Packet::Publish(publish) if self.subscriber.is_extra_copy(&publish) => {
+            Packet::Publish(publish)
+                if action == Action::Skip || self.subscriber.is_extra_copy(&publish) =>
+            {
                 forwarder.abandon(&publish)
             }
             packet => forwarder.on_source_packet(packet, Instant::now())?,

@@ -266,6 +266,8 @@ impl<'a> Relay<'a> {
         }
         if let Some(inbound) = &mut self.inbound {
             let remote = &mut self.remote.link;
+            let is_idle = inbound.leg.forwarder.queue().is_empty();
+            may_subscribe &= inbound.open_handshakes.may_subscribe(is_idle, now);
             if may_subscribe && std::mem::take(&mut inbound.is_postponed) {
                 inbound.subscribe(remote).await?;
             } else if may_subscribe {

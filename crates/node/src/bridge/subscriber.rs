@@ -248,13 +248,18 @@ impl Subscriber {
         let Some(topic) = publish.topic.as_ref().filter(|_| !identifiers.is_empty()) else {
             return false;
         };
-        let mut matching = self.wanted.iter().filter(|wanted| {
-            matches!(wanted.status, Status::Requested | Status::Accepted)
-                && covers(wanted.filter(), topic.as_str())
+        // While the first requests are postponed, the subscriptions of earlier connections send copies.
+        let is_postponed = self.wanted.iter().all(|it| it.status == Status::Unsent);
+        let mut matching = self.wanted.iter().enumerate().filter(|(index, wanted)| {
+            let is_subscribed = matches!(wanted.status, Status::Requested | Status::Accepted)
+                || (is_postponed && !self.is_covered(*index));
+            is_subscribed && covers(wanted.filter(), topic.as_str())
         });
         // Skip the oldest filter, whose copy is forwarded.
         matching.next();
-        let newer: Vec<_> = matching.filter_map(|wanted| wanted.identifier).collect();
+        let newer: Vec<_> = matching
+            .filter_map(|(_, wanted)| wanted.identifier)
+            .collect();
         identifiers
             .iter()
             .all(|identifier| newer.contains(identifier))
@@ -312,6 +317,7 @@ mod tests {
     use codec::{Qos, SubscriptionOptions};
 
     use super::*;
+    use crate::bridge::forwarder::tests::publish;
 
     fn subscriber(filters: &[&str], earlier: &[&str]) -> Subscriber {
         let subscription = |filter: &&str| Subscription {
@@ -360,6 +366,20 @@ mod tests {
     fn a_packet_has_at_most_eight_filters() {
         let mut nine = subscriber(&["1", "2", "3", "4", "5", "6", "7", "8", "9"], &[]);
         assert_eq!(exchange(&mut nine, ""), ["1 2 3 4 5 6 7 8", "9"]);
+    }
+
+    #[test]
+    fn an_extra_copy_is_recognized_before_and_after_the_first_request() {
+        let mut subscriber = subscriber(&["a/b", "a/+", "+/b"], &[]);
+        let copies = ["a/+", "+/b"].map(|filter| Publish {
+            subscription_identifiers: Vec::from_iter(identifier(filter)),
+            ..publish("a/b", None, Qos::AtMostOnce)
+        });
+        for _ in 0..2 {
+            let are_extra = copies.each_ref().map(|it| subscriber.is_extra_copy(it));
+            assert_eq!(are_extra, [false, true]);
+            exchange(&mut subscriber, "");
+        }
     }
 
     #[test]
