@@ -11,3 +11,4 @@ mod node_down;
 mod quorum_lost;
 mod recover;
 mod slow_disks;
+mod slowest_disk;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Publish, Qos};
 use testkit::cluster::READY_WITHIN;
-use testkit::monitor::availability::Topology;
 use testkit::monitor::{Monitor, Nodes};
 use testkit::{
     Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, report, scale, wait_until,
@@ -150,39 +149,6 @@ async fn a_few_fast_writes_do_not_make_a_slow_disk_healthy() {
     assert_eq!(monitor.healthy_since(since), Nodes::new());
     monitor.wait_healthy(3).await;
     monitor.finish(&cluster, 3).await;
-}
-
-/// With the default timeouts, a node is impaired if its fsyncs take more than 125 ms.
-#[tokio::test]
-async fn a_majority_with_the_slowest_permitted_disk_survives_the_loss_of_a_leader() {
-    let name = "a_majority_with_the_slowest_permitted_disk_survives_the_loss_of_a_leader";
-    let mut cluster = start(name, Duration::from_secs(1)).await;
-    let monitor = Monitor::start(&cluster, "probe").await;
-    let (victim, slow) = (1, 3);
-    for _ in 0..scale() {
-        balance_leaders(&cluster).await;
-        monitor.wait_healthy(slow).await;
-        cluster.shim(slow).delay(Duration::from_millis(120));
-        // The victim dies while the slow node is still recording this change of leader.
-        let transfer = command(&cluster, 2, "leader transfer --shard 1 --to 1").await;
-        assert_eq!(transfer.code, 0);
-
-        let since = monitor.now();
-        cluster.kill(victim);
-        let mut topology = Topology::new(&cluster.ids());
-        topology.failed.insert(victim);
-        let exempt = Nodes::from([victim]);
-        let serving = monitor.judge_fault(since, &topology, &exempt).await;
-        let serving = serving.unwrap_or_else(|violation| panic!("{violation}"));
-        let pause = monitor.longest_pause(since, &serving);
-        report(&format!("the longest pause took {pause:.1?}"));
-
-        cluster.shim(slow).delay(Duration::ZERO);
-        cluster.restart(victim);
-        cluster.wait_ready().await;
-        monitor.follow(&cluster);
-    }
-    monitor.finish(&cluster, slow).await;
 }
 
 /// Bytes of one message, and how many clients send one after the other.
