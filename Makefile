@@ -10,7 +10,7 @@
 #   make cost MINUTES=10     search for requests that cost the release build more than its limits charge (SEEDS=3,20-30: those rounds)
 #   make test-deploy         test containers, packages, alert rules, Kubernetes and systemd; requires root
 #   make test-full SCALE=10  run all tests with their long variants and every release, and randomized tests SCALE times as long
-#   make release-check       run `make test-full`, the arm64 package under QEMU, and all mutants
+#   make release-check       run `make test-full`, the arm64 package under QEMU, and all mutants (PARTS="deploy arm64": those parts)
 #   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   run each fuzz target (default: all) for FUZZ_SECONDS
 #   make bench               compare with the previous release, Mosquitto and NATS, for docs/performance.md (BENCH: extra flags)
 #   make bench BENCH="--only fleet"   measure large fleets and backlogs, for docs/operations/sizing.md
@@ -32,6 +32,7 @@ RELEASES := previous
 MINUTES := 10
 SEEDS :=
 BOUNDS :=
+PARTS :=
 DEMO ?=
 BENCH ?=
 CHAOS ?=
@@ -84,15 +85,10 @@ test-deploy:
 	@scripts/test.sh deploy
 
 test-full:
-	@scripts/setup.sh test
-	@scripts/setup.sh upgrade
-	@scripts/setup.sh deploy
-	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/test.sh --full check broker upgrade-all deploy
-	@$(MAKE) --no-print-directory swarm MINUTES=$(SCALE)
-	@$(MAKE) --no-print-directory cost MINUTES=$(SCALE)
+	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/release_check.sh tests
 
 release-check:
-	@scripts/release_check.sh
+	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/release_check.sh $(PARTS)
 
 fuzz:
 	@scripts/setup.sh run

@@ -7,6 +7,7 @@ to the file that HOLDFAST_TEST_RESULTS names, so that one summary can cover seve
 
 import argparse
 import dataclasses
+import enum
 import io
 import json
 import os
@@ -28,8 +29,6 @@ SCALE = int(os.environ.get("HOLDFAST_TEST_SCALE", "1"))
 
 # Each test of these suites runs in its own process; the other suites run whole.
 SPLIT_SUITES = {"suites/process", "suites/interop", "suites/swarm", "suites/cost"}
-# Nothing runs beside these suites.
-ALONE_SUITES = {"suites/nemesis", "suites/deploy"}
 # The reasons in the #[ignore] of a test that needs the binary of the previous release, or of an older one.
 NEEDS_PREVIOUS = "make test-upgrade"
 NEEDS_OLDER = "make test-upgrade RELEASES=all"
@@ -41,6 +40,32 @@ FAILURE_LINES_MAX = 400
 # The summary ends with the first reasons why each test program has failed.
 REASONS_MAX = 5
 REASON_CHARACTERS_MAX = 450
+
+
+class Part(enum.Enum):
+    """A set of jobs that the release check can run separately. Every job belongs to one part."""
+
+    CONCURRENT = "concurrent"
+    ALONE = "alone"
+    TABLES = "tables"
+    NEMESIS = "nemesis"
+
+    def runs_alone(self, scale: int) -> bool:
+        """Whether nothing may run beside a job of this part.
+
+        Above scale 1, a table runs all of its scenarios. Its checkers limit pauses, and the other long
+        variants would take the CPU from its clusters for seconds at a time.
+
+        >>> [[part.value for part in Part if part.runs_alone(scale)] for scale in (1, 2)]
+        [['alone', 'nemesis'], ['alone', 'tables', 'nemesis']]
+        """
+        if self is Part.TABLES:
+            return scale > 1
+        return self is not Part.CONCURRENT
+
+
+# The suites that run whole, and that nothing runs beside.
+SUITE_PARTS = {"suites/nemesis": Part.NEMESIS, "suites/deploy": Part.ALONE}
 
 
 @dataclasses.dataclass
@@ -143,17 +168,18 @@ def build(options: argparse.Namespace, targets: list[test_targets.Target]) -> di
     return {target: programs[target.directory, target.name] for target in targets}
 
 
-def needs_idle_machine(target: test_targets.Target, name: str) -> bool:
-    """Whether the test's module sets `ClusterOptions::alone`, which only works within one process.
-
-    A whole table of scenarios also runs alone. Its checkers limit pauses, and the other long variants
-    would take the CPU from its clusters for seconds at a time.
-    """
-    source = target.sources.joinpath(*name.split("::")[:-1]).with_suffix(".rs")
-    if not source.exists():
-        return False
-    text = source.read_text()
-    return "alone: true" in text or (SCALE > 1 and "cases::run(" in text)
+def part_of(target: test_targets.Target, test: str) -> Part:
+    """Returns the part of a test, or of the whole suite if `test` is empty."""
+    if not test:
+        return SUITE_PARTS.get(target.suite, Part.CONCURRENT)
+    module = target.sources.joinpath(*test.split("::")[:-1]).with_suffix(".rs")
+    source = module.read_text() if module.exists() else ""
+    # `ClusterOptions::alone` only works within one process.
+    if "alone: true" in source:
+        return Part.ALONE
+    if "cases::run(" in source:
+        return Part.TABLES
+    return Part.CONCURRENT
 
 
 def list_tests(command: list[str]) -> list[str]:
@@ -193,7 +219,7 @@ def jobs_of(target: test_targets.Target, program: str, options: argparse.Namespa
     command = [program, *(["--include-ignored"] if options.include_ignored else [])]
     filtered = [*command, *([options.only] if options.only else [])]
     if target.suite not in SPLIT_SUITES:
-        alone = target.suite in ALONE_SUITES
+        alone = part_of(target, "").runs_alone(SCALE)
         return [test_pool.Job(target.suite, "", filtered, target.directory, SUITE_TIMEOUT_S, alone)]
     needs = separate_tests(program)
     return [
@@ -203,7 +229,7 @@ def jobs_of(target: test_targets.Target, program: str, options: argparse.Namespa
             [*([program, "--ignored"] if name in needs else command), "--exact", name],
             target.directory,
             TEST_TIMEOUT_S,
-            needs_idle_machine(target, name),
+            part_of(target, name).runs_alone(SCALE),
         )
         for name in list_tests(filtered)
         if is_selected(needs.get(name), options.releases, options.only)
@@ -249,8 +275,13 @@ def run(options: argparse.Namespace) -> None:
     if programs is None:
         return
     started = time.monotonic()
-    jobs = [job for target, program in programs.items() for job in jobs_of(target, program, options)]
-    if options.doctests:
+    jobs = [
+        job
+        for target, program in programs.items()
+        for job in jobs_of(target, program, options)
+        if options.part in (None, part_of(target, job.test))
+    ]
+    if options.doctests and options.part in (None, Part.CONCURRENT):
         jobs.append(test_pool.Job("doctests", "", [*cargo_test(options), "--doc"], ROOT, SUITE_TIMEOUT_S, False))
     results = {suite: Result(f"{options.group}: {suite}") for suite in sorted({job.suite for job in jobs})}
     durations = Path(os.environ["HOLDFAST_CACHE"]) / "durations" / f"{options.group}.json"
@@ -293,6 +324,7 @@ def main() -> None:
     command.add_argument("--suite", action="append", default=[], help="run only this suite")
     command.add_argument("--exclude", action="append", default=[], metavar="SUITE", help="do not run this suite")
     command.add_argument("--only", default="", metavar="TEXT", help="run only the tests whose names contain this text")
+    command.add_argument("--part", type=Part, help="run only one part: " + ", ".join(part.value for part in Part))
     command.add_argument("--doctests", action="store_true", help="also run the doctests")
     command.add_argument("--include-ignored", action="store_true", help="also run the long variants")
     command.add_argument("--releases", choices=["previous", "all"], help="run only the tests of these earlier releases")

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # `test.sh [--full] GROUP...` runs the groups check, broker, upgrade, upgrade-all and deploy
 # (docs/dev/TESTING.md), and ends with the time and results of each suite. `--full` adds the long variants.
+# The groups concurrent, alone, tables and nemesis together are the group broker.
 # `test.sh only TEXT` runs the tests of `make test` and `make test-upgrade` whose names contain TEXT.
 # `test.sh swarm` and `test.sh cost` run random workloads, and report each round as it ends.
 set -euo pipefail
@@ -8,7 +9,8 @@ cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 usage() {
-    echo "usage: test.sh [--full] check|broker|upgrade|upgrade-all|deploy... | only TEXT | swarm | cost" >&2
+    echo "usage: test.sh [--full] GROUP... | only TEXT | swarm | cost" >&2
+    echo "groups: check, broker (or its parts concurrent, alone, tables, nemesis), upgrade, upgrade-all, deploy" >&2
     exit 2
 }
 
@@ -79,13 +81,14 @@ check() {
     run --group check --doctests "${pure_packages[@]}" -- --no-default-features
 }
 
+# broker [--part PART]: runs the storage, broker and cluster tests, or one part of them.
 broker() {
     prepare_clients
     build_broker
     if [ -n "$full" ]; then
-        run --group broker --doctests "${packages[@]}" "${pure_packages[@]}" "${not_deploy[@]}" -- --release
+        run --group broker "$@" --doctests "${packages[@]}" "${pure_packages[@]}" "${not_deploy[@]}" -- --release
     else
-        run --group broker --doctests "${packages[@]}" "${not_deploy[@]}" "${not_check[@]}" -- --release
+        run --group broker "$@" --doctests "${packages[@]}" "${not_deploy[@]}" "${not_check[@]}" -- --release
     fi
 }
 
@@ -147,6 +150,7 @@ fi
 for group in "$@"; do
     case "$group" in
         check | broker | deploy) "$group" ;;
+        concurrent | alone | tables | nemesis) broker --part "$group" ;;
         upgrade) upgrade previous ;;
         upgrade-all) upgrade all ;;
         *) usage ;;
