@@ -10,7 +10,7 @@ export HOLDFAST_TEST_SCALE="${HOLDFAST_TEST_SCALE:-10}"
 test_parts=(check concurrent alone tables nemesis upgrade deploy swarm cost)
 all_parts=("${test_parts[@]}" arm64 mutants broker-mutants)
 
-# Mutants and the emulated binary run their tests at the normal scale.
+# Runs a command without the long variants. The swarm and the cost search take the scale as minutes instead.
 unscaled() { env -u HOLDFAST_TEST_SCALE "$@"; }
 
 run_part() {
