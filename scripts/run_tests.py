@@ -168,18 +168,36 @@ def build(options: argparse.Namespace, targets: list[test_targets.Target]) -> di
     return {target: programs[target.directory, target.name] for target in targets}
 
 
+def source_of(target: test_targets.Target, module: list[str]) -> str:
+    """Returns the text of a module, given the names in its path; nothing if the module has no file of its own."""
+    file = target.sources.joinpath(*module).with_suffix(".rs")
+    return file.read_text() if file.exists() else ""
+
+
 def part_of(target: test_targets.Target, test: str) -> Part:
     """Returns the part of a test, or of the whole suite if `test` is empty."""
     if not test:
         return SUITE_PARTS.get(target.suite, Part.CONCURRENT)
-    module = target.sources.joinpath(*test.split("::")[:-1]).with_suffix(".rs")
-    source = module.read_text() if module.exists() else ""
+    source = source_of(target, test.split("::")[:-1])
     # `ClusterOptions::alone` only works within one process.
     if "alone: true" in source:
         return Part.ALONE
     if "cases::run(" in source:
         return Part.TABLES
     return Part.CONCURRENT
+
+
+def batch_of(target: test_targets.Target, test: str) -> test_pool.Batch:
+    """Returns the batch of a test, or of the whole suite if `test` is empty."""
+    if part_of(target, test).runs_alone(SCALE):
+        return test_pool.Batch.ALONE
+    # A `Monitor` limits pauses. The module of a test starts one itself, or through a helper of a parent module.
+    module = test.split("::")[:-1]
+    while module:
+        if "Monitor::" in source_of(target, module):
+            return test_pool.Batch.QUIET
+        module.pop()
+    return test_pool.Batch.BUSY
 
 
 def list_tests(command: list[str]) -> list[str]:
@@ -219,8 +237,7 @@ def jobs_of(target: test_targets.Target, program: str, options: argparse.Namespa
     command = [program, *(["--include-ignored"] if options.include_ignored else [])]
     filtered = [*command, *([options.only] if options.only else [])]
     if target.suite not in SPLIT_SUITES:
-        alone = part_of(target, "").runs_alone(SCALE)
-        return [test_pool.Job(target.suite, "", filtered, target.directory, SUITE_TIMEOUT_S, alone)]
+        return [test_pool.Job(target.suite, "", filtered, target.directory, SUITE_TIMEOUT_S, batch_of(target, ""))]
     needs = separate_tests(program)
     return [
         test_pool.Job(
@@ -229,7 +246,7 @@ def jobs_of(target: test_targets.Target, program: str, options: argparse.Namespa
             [*([program, "--ignored"] if name in needs else command), "--exact", name],
             target.directory,
             TEST_TIMEOUT_S,
-            part_of(target, name).runs_alone(SCALE),
+            batch_of(target, name),
         )
         for name in list_tests(filtered)
         if is_selected(needs.get(name), options.releases, options.only)
@@ -282,7 +299,8 @@ def run(options: argparse.Namespace) -> None:
         if options.part in (None, part_of(target, job.test))
     ]
     if options.doctests and options.part in (None, Part.CONCURRENT):
-        jobs.append(test_pool.Job("doctests", "", [*cargo_test(options), "--doc"], ROOT, SUITE_TIMEOUT_S, False))
+        command = [*cargo_test(options), "--doc"]
+        jobs.append(test_pool.Job("doctests", "", command, ROOT, SUITE_TIMEOUT_S, test_pool.Batch.BUSY))
     results = {suite: Result(f"{options.group}: {suite}") for suite in sorted({job.suite for job in jobs})}
     durations = Path(os.environ["HOLDFAST_CACHE"]) / "durations" / f"{options.group}.json"
     for outcome in test_pool.run(jobs, durations):

@@ -6,6 +6,7 @@ cache directory; they affect only the order.
 
 import contextlib
 import dataclasses
+import enum
 import json
 import math
 import os
@@ -17,11 +18,33 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 CPUS = os.sched_getaffinity(0)
-JOBS_PER_CORE_MAX = 7
 # Beyond one job per core, another starts only if this fraction of the CPU was idle in the last interval.
 IDLE_MIN = 0.15
 IDLE_INTERVAL_S = 0.2
 POLL_INTERVAL_S = 0.025
+
+
+class Batch(enum.Enum):
+    """A set of jobs that may run beside each other. The batches run one after another, in this order."""
+
+    # These jobs only get slower when they all want the CPU at the same moment.
+    BUSY = enum.auto()
+    # These jobs limit how long a cluster may pause. A cluster that gets no CPU loses its leases.
+    QUIET = enum.auto()
+    # These jobs measure time or memory.
+    ALONE = enum.auto()
+
+    def jobs_max(self, cores: int) -> int:
+        """How many jobs may run at once.
+
+        >>> [batch.jobs_max(cores=2) for batch in Batch]
+        [14, 4, 1]
+        """
+        if self is Batch.BUSY:
+            return 7 * cores
+        if self is Batch.QUIET:
+            return 2 * cores
+        return 1
 
 
 @dataclasses.dataclass(frozen=True)
@@ -33,8 +56,7 @@ class Job:
     command: Sequence[str]
     directory: Path
     timeout_s: float
-    # The job measures time, so nothing else may run beside it.
-    alone: bool
+    batch: Batch
 
     @property
     def name(self) -> str:
@@ -121,7 +143,8 @@ def longest_first(names: Sequence[str], durations: dict[str, float]) -> list[str
     return sorted(names, key=lambda name: -durations.get(name, math.inf))
 
 
-def run_up_to(pending: list[Job], jobs_min: int, jobs_max: int) -> Iterator[Outcome]:
+def run_up_to(pending: list[Job], jobs_max: int) -> Iterator[Outcome]:
+    jobs_min = min(len(CPUS), jobs_max)
     running: list[Running] = []
     meter = IdleMeter()
     try:
@@ -147,10 +170,9 @@ def run(jobs: Sequence[Job], durations_file: Path) -> Iterator[Outcome]:
         durations = {}
     by_name = {job.name: job for job in jobs}
     ordered = [by_name[name] for name in longest_first(list(by_name), durations)]
-    shared = run_up_to([job for job in ordered if not job.alone], len(CPUS), len(CPUS) * JOBS_PER_CORE_MAX)
-    alone = run_up_to([job for job in ordered if job.alone], 1, 1)
-    for outcomes in (shared, alone):
-        for outcome in outcomes:
+    for batch in Batch:
+        pending = [job for job in ordered if job.batch is batch]
+        for outcome in run_up_to(pending, batch.jobs_max(len(CPUS))):
             durations[outcome.job.name] = round(outcome.seconds, 1)
             yield outcome
     durations_file.parent.mkdir(parents=True, exist_ok=True)
