@@ -1,6 +1,7 @@
 //! Bridges and imports from other brokers.
 
 mod bridge_backlogs;
+mod bridge_downgrades;
 mod bridge_handshakes;
 mod bridge_outages;
 mod bridge_quotas;

@@ -91,6 +91,8 @@ struct Attempts {
     /// Connections on which a repeated PUBREC got no response.
     failed_pubrecs: u32,
     release: Release,
+    /// Whether the last connection forwarded below QoS 2, and left nothing to release.
+    is_below_qos_2: bool,
     /// The retained messages that the remote broker is known to have received.
     confirmed: Versions,
 }
@@ -308,10 +310,19 @@ impl BridgeTask {
             && remote.limits(bridge).max_qos == Qos::ExactlyOnce;
         let has_qos_2 = sends_qos_2 || record.qos_2 == Qos2Use::Confirmed;
         let has_unknown_ids = (is_new || is_restored) && !clean_start;
-        if has_unknown_ids && has_qos_2 && remote.link.connack.session_present {
-            // The broker would take a new message for the duplicate of an unfinished one.
+        if has_unknown_ids && remote.link.connack.session_present {
             let packet_ids: Vec<PacketId> = (1..=u16::MAX).filter_map(PacketId::new).collect();
-            self.release(&mut remote, &packet_ids, attempts).await?;
+            if has_qos_2 {
+                // The broker would take a new message for the duplicate of an unfinished one.
+                self.release(&mut remote, &packet_ids, attempts).await?;
+            } else if is_restored
+                && record.qos_2 == Qos2Use::Possible
+                && self.subscribed_qos() == Qos::ExactlyOnce
+            {
+                // The QoS may have been lowered since the backup, with messages that await their PUBREL.
+                self.release_if_supported(&mut remote, &packet_ids, attempts)
+                    .await?;
+            }
         }
         if record.shares_connection(bridge) && !receives {
             remote.link.unsubscribe(&record.filters).await?;

@@ -13,6 +13,8 @@ use super::{Attempts, BridgeTask};
 
 /// After this many failed releases, a broker that is not known to support QoS 2 is assumed not to.
 const FAILED_RELEASES_MAX: u32 = 3;
+/// From this cluster version on, every node that can run a bridge keeps its [`Qos2Use`] current.
+const VERSION_WITH_QOS_2_USE: u32 = 9;
 
 impl BridgeTask {
     /// Records whether this connection forwards below QoS 2, after releasing what earlier connections
@@ -23,10 +25,14 @@ impl BridgeTask {
         is_new: bool,
         attempts: &mut Attempts,
     ) -> Result<(), BridgeError> {
-        let earlier = Record::read(&self.broker.cluster, &self.bridge).qos_2;
+        let earlier = if attempts.is_below_qos_2 {
+            Qos2Use::Off
+        } else {
+            Record::read(&self.broker.cluster, &self.bridge).qos_2
+        };
         let may_have_handshakes =
             earlier != Qos2Use::Off && !is_new && remote.link.connack.session_present;
-        let current = if remote.limits(&self.bridge).max_qos < Qos::ExactlyOnce {
+        let mut current = if remote.limits(&self.bridge).max_qos < Qos::ExactlyOnce {
             Qos2Use::Off
         } else if may_have_handshakes {
             earlier
@@ -34,29 +40,39 @@ impl BridgeTask {
             Qos2Use::Possible
         };
         if may_have_handshakes && current == Qos2Use::Off {
-            self.release_in_flight(remote, earlier, attempts).await?;
+            let packet_ids = self.qos_2_in_flight();
+            if earlier == Qos2Use::Confirmed {
+                self.release(remote, &packet_ids, attempts).await?;
+            } else if !packet_ids.is_empty() {
+                self.release_if_supported(remote, &packet_ids, attempts)
+                    .await?;
+            }
+        }
+        attempts.is_below_qos_2 = current == Qos2Use::Off;
+        // A node of version 0.2.0 could still run the bridge at QoS 2, and would not record that.
+        if current == Qos2Use::Off && self.broker.cluster.version() < VERSION_WITH_QOS_2_USE {
+            current = Qos2Use::Possible;
         }
         Record::set_qos_2(&self.broker, &self.bridge, current).await
     }
 
-    /// Sends PUBREL for the QoS 2 messages in flight, unless the remote broker seems to lack QoS 2.
-    async fn release_in_flight(
+    /// Sends PUBREL for each packet ID, unless the remote broker seems to lack QoS 2.
+    pub(super) async fn release_if_supported(
         &self,
         remote: &mut Remote,
-        earlier: Qos2Use,
+        packet_ids: &[PacketId],
         attempts: &mut Attempts,
     ) -> Result<(), BridgeError> {
-        let packet_ids = self.qos_2_in_flight();
-        if earlier != Qos2Use::Confirmed && attempts.release.failures() >= FAILED_RELEASES_MAX {
+        if attempts.release.failures() >= FAILED_RELEASES_MAX {
             tracing::warn!(
                 bridge = %self.bridge.name,
-                messages = packet_ids.len(),
+                packet_ids = packet_ids.len(),
                 "the remote broker does not respond to PUBREL, and may never deliver the messages \
                  that it has received at QoS 2"
             );
             return Ok(());
         }
-        self.release(remote, &packet_ids, attempts).await
+        self.release(remote, packet_ids, attempts).await
     }
 
     /// Returns the packet IDs of the outgoing session's unfinished QoS 2 messages, oldest first.

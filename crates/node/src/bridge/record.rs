@@ -25,8 +25,8 @@ pub(super) struct Record {
     has_unique_id: bool,
     /// The filters that may be subscribed at the remote broker, oldest first.
     pub(super) filters: Vec<String>,
-    /// Version 0.2.0 removes this field or leaves it unchanged. After a rollback, a stale `Off` skips
-    /// the release of open handshakes, unless the bridge first connects at QoS 2.
+    /// Version 0.2.0 removes this field or leaves it unchanged, so the value is never `Off` while a
+    /// rollback is possible.
     pub(super) qos_2: Qos2Use,
 }
 

@@ -1,0 +1,151 @@
+//! A bridge whose QoS is lowered when the cluster has no record that the remote broker supports QoS 2.
+
+use std::path::Path;
+
+use codec::{Ack, Packet, PacketId, PacketType, Qos};
+use testkit::{Cluster, ClusterOptions};
+use tokio::net::TcpListener;
+
+use super::bridge_outages::{single, wait_state};
+use super::bridge_remotes::client;
+use super::bridge_sessions::{Remote, start};
+use crate::cli::commands::ask;
+use crate::harness::exchange::Sent;
+use crate::upgrade::rolling_upgrade::PREVIOUS;
+
+/// A change of the configuration: the old text and the new text.
+type Change = (&'static str, &'static str);
+
+const LOWER_MAX_QOS: Change = ("exact_client_id", "max_qos = 1\nexact_client_id");
+const RAISE_MAX_QOS: Change = ("max_qos = 1\nexact_client_id", "exact_client_id");
+
+async fn publish(site: &Cluster, payload: &str) {
+    let mut source = client(site.mqtt(1), "source").await;
+    Sent::new("t", payload, Qos::ExactlyOnce)
+        .publish(&mut source, 1)
+        .await;
+}
+
+/// Takes a backup of a connected bridge, and restores it with a changed configuration.
+async fn restore_with(name: &'static str, topic: &str, change: Change) -> (Cluster, TcpListener) {
+    let (mut site, listener) = start(name, topic).await;
+    let _remote = Remote::accept(&listener, false).await;
+    wait_state(&site, "connected").await;
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup");
+    let arguments = ["backup", "create", backup.to_str().unwrap()];
+    ask(site.admin(1), &arguments).await;
+    site.kill_all();
+    site.reconfigure(1, |text| text.replace(change.0, change.1));
+    site.restore(&backup).await;
+    (site, listener)
+}
+
+/// Expects the PUBREL of this packet ID before any other packet.
+async fn expect_release(remote: &mut Remote, packet_id: PacketId) {
+    let wanted = Packet::Pubrel(Ack::success(packet_id));
+    assert_eq!(remote.next().await, Some(wanted));
+}
+
+#[tokio::test]
+async fn a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered() {
+    let name = "a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered";
+    let lower_topic = ("t out 2", "t out 1");
+    let replace_topic = ("t out 2", "t/# out 1");
+    for change in [LOWER_MAX_QOS, lower_topic, replace_topic] {
+        let (mut site, listener) = restore_with(name, "t out 2", change).await;
+        publish(&site, "new").await;
+        let mut remote = Remote::accept(&listener, true).await;
+        expect_release(&mut remote, PacketId::MIN).await;
+
+        // The restarted node still knows the QoS of the backup.
+        site.kill_all();
+        site.restart(1);
+        let mut remote = Remote::accept(&listener, true).await;
+        for packet_id in (1..=u16::MAX).filter_map(PacketId::new) {
+            let released = remote.wait_for(PacketType::Pubrel).await;
+            assert_eq!(released, Packet::Pubrel(Ack::success(packet_id)));
+            remote.send(&Packet::Pubcomp(Ack::success(packet_id))).await;
+        }
+        assert_eq!(remote.message().await.payload, "new");
+    }
+}
+
+#[tokio::test]
+async fn a_restored_bridge_with_a_lowered_qos_gets_past_a_broker_without_qos_2() {
+    let name = "a_restored_bridge_with_a_lowered_qos_gets_past_a_broker_without_qos_2";
+    let (site, listener) = restore_with(name, "t out 2", LOWER_MAX_QOS).await;
+    publish(&site, "new").await;
+    for _ in 0..3 {
+        let mut remote = Remote::accept(&listener, true).await;
+        expect_release(&mut remote, PacketId::MIN).await;
+    }
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(remote.message().await.payload, "new");
+}
+
+#[tokio::test]
+async fn a_restored_bridge_that_had_no_qos_2_topic_releases_nothing() {
+    let name = "a_restored_bridge_that_had_no_qos_2_topic_releases_nothing";
+    let (site, listener) = restore_with(name, "t out 1", ("t out 1", "t/# out 1")).await;
+    publish(&site, "new").await;
+    let mut remote = Remote::accept(&listener, true).await;
+    assert!(matches!(remote.next().await, Some(Packet::Publish(_))));
+}
+
+/// Restarts the node with a binary and a changed configuration, and accepts its connection.
+async fn restart_as(
+    site: &mut Cluster,
+    binary: &Path,
+    change: Change,
+    listener: &TcpListener,
+) -> Remote {
+    site.terminate_and_wait(1).await;
+    site.use_binary(1, binary);
+    site.reconfigure(1, |text| text.replace(change.0, change.1));
+    site.restart_all().await;
+    Remote::accept(listener, true).await
+}
+
+#[tokio::test]
+#[ignore = "make test-upgrade"]
+async fn a_bridge_releases_the_handshakes_that_it_opened_during_a_rollback() {
+    let name = "a_bridge_releases_the_handshakes_that_it_opened_during_a_rollback";
+    let Some(old) = PREVIOUS.binary(name) else {
+        return;
+    };
+    let new = single().binary;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("mqtt://{}", listener.local_addr().unwrap());
+    let options = ClusterOptions {
+        binary: old.clone(),
+        auth: format!(
+            "anonymous = true\n[[bridge]]\nname = \"m\"\nurl = {url:?}\n\
+             topics = [\"t out 2\"]\nexact_client_id = \"site\""
+        ),
+        ..single()
+    };
+    let mut site = Cluster::start(name, options).await;
+    let _first = Remote::accept(&listener, false).await;
+    wait_state(&site, "connected").await;
+    let _upgraded = restart_as(&mut site, &new, LOWER_MAX_QOS, &listener).await;
+    wait_state(&site, "connected").await;
+
+    let mut rolled_back = restart_as(&mut site, &old, RAISE_MAX_QOS, &listener).await;
+    publish(&site, "first").await;
+    let packet_id = rolled_back.message().await.packet_id.unwrap();
+    let ack = Ack::success(packet_id);
+    rolled_back.send(&Packet::Pubrec(ack.clone())).await;
+    expect_release(&mut rolled_back, packet_id).await;
+
+    let mut remote = restart_as(&mut site, &new, LOWER_MAX_QOS, &listener).await;
+    expect_release(&mut remote, packet_id).await;
+    remote.send(&Packet::Pubcomp(ack)).await;
+    publish(&site, "second").await;
+    assert_eq!(remote.message().await.payload, "second");
+
+    // The next connection of the same node has nothing to release.
+    drop(remote);
+    let mut remote = Remote::accept(&listener, true).await;
+    assert!(matches!(remote.next().await, Some(Packet::Publish(_))));
+}
