@@ -315,11 +315,8 @@ impl BridgeTask {
             if has_qos_2 {
                 // The broker would take a new message for the duplicate of an unfinished one.
                 self.release(&mut remote, &packet_ids, attempts).await?;
-            } else if is_restored
-                && record.qos_2 == Qos2Use::Possible
-                && self.subscribed_qos() == Qos::ExactlyOnce
-            {
-                // The QoS may have been lowered since the backup, with messages that await their PUBREL.
+            } else if is_restored && record.qos_2 == Qos2Use::Possible {
+                // An earlier configuration may have left messages that await their PUBREL.
                 self.release_if_supported(&mut remote, &packet_ids, attempts)
                     .await?;
             }

@@ -6,7 +6,7 @@ use codec::{Ack, Packet, PacketId, PacketType, Qos};
 use testkit::{Cluster, ClusterOptions};
 use tokio::net::TcpListener;
 
-use super::bridge_outages::{single, wait_state};
+use super::bridge_outages::{bridged, single, wait_state};
 use super::bridge_remotes::client;
 use super::bridge_sessions::{Remote, start};
 use crate::cli::commands::ask;
@@ -27,10 +27,9 @@ async fn publish(site: &Cluster, payload: &str) {
 }
 
 /// Takes a backup of a connected bridge, and restores it with a changed configuration.
-async fn restore_with(name: &'static str, topic: &str, change: Change) -> (Cluster, TcpListener) {
-    let (mut site, listener) = start(name, topic).await;
-    let _remote = Remote::accept(&listener, false).await;
-    wait_state(&site, "connected").await;
+async fn restore(site: &mut Cluster, listener: &TcpListener, change: Change) {
+    let _remote = Remote::accept(listener, false).await;
+    wait_state(site, "connected").await;
     let directory = tempfile::tempdir().unwrap();
     let backup = directory.path().join("backup");
     let arguments = ["backup", "create", backup.to_str().unwrap()];
@@ -38,7 +37,6 @@ async fn restore_with(name: &'static str, topic: &str, change: Change) -> (Clust
     site.kill_all();
     site.reconfigure(1, |text| text.replace(change.0, change.1));
     site.restore(&backup).await;
-    (site, listener)
 }
 
 /// Expects the PUBREL of this packet ID before any other packet.
@@ -50,19 +48,30 @@ async fn expect_release(remote: &mut Remote, packet_id: PacketId) {
 #[tokio::test]
 async fn a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered() {
     let name = "a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered";
-    let lower_topic = ("t out 2", "t out 1");
-    let replace_topic = ("t out 2", "t/# out 1");
-    for change in [LOWER_MAX_QOS, lower_topic, replace_topic] {
-        let (mut site, listener) = restore_with(name, "t out 2", change).await;
+    for (topic, change) in [
+        ("t out 2", LOWER_MAX_QOS),
+        ("t out 2", ("t out 2", "t out 1")),
+        // The QoS may have been lowered before the backup.
+        ("t out 1", ("t out 1", "t/# out 1")),
+    ] {
+        let (mut site, listener) = start(name, topic).await;
+        restore(&mut site, &listener, change).await;
         publish(&site, "new").await;
         let mut remote = Remote::accept(&listener, true).await;
         expect_release(&mut remote, PacketId::MIN).await;
+        remote
+            .send(&Packet::Pubcomp(Ack::success(PacketId::MIN)))
+            .await;
+        remote.wait_for(PacketType::Pubrel).await;
+        drop(remote);
 
-        // The restarted node still knows the QoS of the backup.
-        site.kill_all();
-        site.restart(1);
+        // The broker has responded, so lost connections do not end the attempts.
+        for _ in 0..2 {
+            let mut remote = Remote::accept(&listener, true).await;
+            remote.wait_for(PacketType::Pubrel).await;
+        }
         let mut remote = Remote::accept(&listener, true).await;
-        for packet_id in (1..=u16::MAX).filter_map(PacketId::new) {
+        for packet_id in (2..=u16::MAX).filter_map(PacketId::new) {
             let released = remote.wait_for(PacketType::Pubrel).await;
             assert_eq!(released, Packet::Pubrel(Ack::success(packet_id)));
             remote.send(&Packet::Pubcomp(Ack::success(packet_id))).await;
@@ -74,20 +83,30 @@ async fn a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered() 
 #[tokio::test]
 async fn a_restored_bridge_with_a_lowered_qos_gets_past_a_broker_without_qos_2() {
     let name = "a_restored_bridge_with_a_lowered_qos_gets_past_a_broker_without_qos_2";
-    let (site, listener) = restore_with(name, "t out 2", LOWER_MAX_QOS).await;
+    let (mut site, listener) = start(name, "t out 2").await;
+    restore(&mut site, &listener, LOWER_MAX_QOS).await;
     publish(&site, "new").await;
-    for _ in 0..3 {
-        let mut remote = Remote::accept(&listener, true).await;
-        expect_release(&mut remote, PacketId::MIN).await;
+    // The other packet IDs wait for the response to the first one.
+    let mut silent = Remote::accept(&listener, true).await;
+    expect_release(&mut silent, PacketId::MIN).await;
+    while let Some(packet) = silent.next().await {
+        assert_ne!(packet.packet_type(), PacketType::Pubrel);
+    }
+    for _ in 0..2 {
+        let mut closing = Remote::accept(&listener, true).await;
+        expect_release(&mut closing, PacketId::MIN).await;
     }
     let mut remote = Remote::accept(&listener, true).await;
     assert_eq!(remote.message().await.payload, "new");
 }
 
 #[tokio::test]
-async fn a_restored_bridge_that_had_no_qos_2_topic_releases_nothing() {
-    let name = "a_restored_bridge_that_had_no_qos_2_topic_releases_nothing";
-    let (site, listener) = restore_with(name, "t out 1", ("t out 1", "t/# out 1")).await;
+async fn a_restored_bridge_that_had_connected_below_qos_2_releases_nothing() {
+    let name = "a_restored_bridge_that_had_connected_below_qos_2_releases_nothing";
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut site = bridged(name, address, &["t out 2"], "max_qos = 1").await;
+    restore(&mut site, &listener, ("t out 2", "t/# out 2")).await;
     publish(&site, "new").await;
     let mut remote = Remote::accept(&listener, true).await;
     assert!(matches!(remote.next().await, Some(Packet::Publish(_))));

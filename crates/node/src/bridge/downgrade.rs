@@ -63,7 +63,7 @@ impl BridgeTask {
         packet_ids: &[PacketId],
         attempts: &mut Attempts,
     ) -> Result<(), BridgeError> {
-        if attempts.release.failures() >= FAILED_RELEASES_MAX {
+        if !attempts.release.has_response() && attempts.release.failures() >= FAILED_RELEASES_MAX {
             tracing::warn!(
                 bridge = %self.bridge.name,
                 packet_ids = packet_ids.len(),
@@ -71,6 +71,10 @@ impl BridgeTask {
                  that it has received at QoS 2"
             );
             return Ok(());
+        }
+        // A broker that ignores PUBREL could take a long time to read all of them.
+        if let Some(first) = packet_ids.first() {
+            self.release(remote, &[*first], attempts).await?;
         }
         self.release(remote, packet_ids, attempts).await
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{
-    ClientId, Connect, Packet, PacketId, ProtocolVersion, Qos, RetainHandling, Subscribe,
-    Subscription, SubscriptionOptions, TopicFilter, Unsubscribe, Utf8,
+    ClientId, Connect, Packet, PacketId, ProtocolVersion, RetainHandling, Subscribe, Subscription,
+    SubscriptionOptions, TopicFilter, Unsubscribe, Utf8,
 };
 use raft_store::SessionView;
 use tokio::net::UnixStream;
@@ -34,8 +34,7 @@ use crate::transport::{Origin, Transport};
 /// An outgoing session is subscribed to this filter until the remote broker has had a clean start.
 const NEW_SESSION_FILTER: &str = "$bridge/new";
 /// A restored outgoing session is reported as absent only once. If that happens before the remote
-/// broker is reached, the session is subscribed to this filter until then. That subscription keeps the
-/// highest QoS of the restored ones, which the configured topics replace.
+/// broker is reached, the session is subscribed to this filter until then.
 const RESTORED_SESSION_FILTER: &str = "$bridge/restored";
 
 /// How often a leader checks for the sessions of removed bridges, and how many it reads.
@@ -195,19 +194,6 @@ impl BridgeTask {
         filters(&self.broker.cluster, &self.client_id)
     }
 
-    /// Returns the highest QoS of the session's subscriptions.
-    pub(super) fn subscribed_qos(&self) -> Qos {
-        let cluster = &self.broker.cluster;
-        let shard = cluster.shards.shard(cluster.shard_of(&self.client_id));
-        let found =
-            shard.and_then(|shard| shard.with_machine(|it| it.subscriptions_of(&self.client_id)));
-        let mut highest = Qos::AtMostOnce;
-        for (_, subscription) in found.unwrap_or_default() {
-            highest = highest.max(subscription.options.qos);
-        }
-        highest
-    }
-
     /// Returns the number of messages that the session has not completed.
     pub(super) fn backlog(&self) -> u64 {
         bridges::backlog(&self.broker.cluster, &self.client_id).unwrap_or(0)
@@ -359,10 +345,7 @@ impl BridgeTask {
         };
         let mark = TopicFilter::try_from(mark).map(|filter| Subscription {
             filter,
-            options: SubscriptionOptions {
-                qos: self.subscribed_qos(),
-                ..SubscriptionOptions::default()
-            },
+            options: SubscriptionOptions::default(),
         });
         let topics = self.subscriptions(|_| retain_handling)?;
         Ok(mark.into_iter().chain(topics).collect())

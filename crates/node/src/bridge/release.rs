@@ -35,6 +35,11 @@ impl Release {
         self.failures
     }
 
+    /// Returns whether the remote broker has responded to any PUBREL.
+    pub(super) fn has_response(&self) -> bool {
+        !self.completed.is_empty()
+    }
+
     /// Returns those of `packet_ids` for which the broker at `url` has yet to respond, in order.
     fn remaining(&self, url: usize, packet_ids: &[PacketId]) -> Vec<PacketId> {
         let mut remaining = packet_ids.to_vec();
