@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 
 use super::bridge_outages::{bridged, single, wait_state};
 use super::bridge_remotes::client;
-use super::bridge_sessions::{Remote, start};
+use super::bridge_sessions::{Remote, lower_max_qos, start};
 use crate::cli::commands::ask;
 use crate::harness::exchange::Sent;
 use crate::upgrade::rolling_upgrade::PREVIOUS;
@@ -39,8 +39,9 @@ async fn restore(site: &mut Cluster, listener: &TcpListener, change: Change) {
     site.restore(&backup).await;
 }
 
-/// Expects the PUBREL of this packet ID before any other packet.
+/// Responds to the first ping, and expects the PUBREL of this packet ID next.
 async fn expect_release(remote: &mut Remote, packet_id: PacketId) {
+    remote.answer_ping().await;
     let wanted = Packet::Pubrel(Ack::success(packet_id));
     assert_eq!(remote.next().await, Some(wanted));
 }
@@ -100,6 +101,38 @@ async fn a_restored_bridge_with_a_lowered_qos_gets_past_a_broker_without_qos_2()
     assert_eq!(remote.message().await.payload, "new");
 }
 
+/// Lets three connections fail after their CONNACK, whatever the bridge sends.
+async fn interrupt_connections(listener: &TcpListener) {
+    drop(Remote::accept(listener, true).await);
+
+    let mut closing = Remote::accept(listener, true).await;
+    closing.next().await;
+    drop(closing);
+
+    let mut silent = Remote::accept(listener, true).await;
+    while silent.next().await.is_some() {}
+}
+
+#[tokio::test]
+async fn a_bridge_with_a_lowered_qos_keeps_its_handshakes_while_the_network_fails() {
+    let name = "a_bridge_with_a_lowered_qos_keeps_its_handshakes_while_the_network_fails";
+    let (_site, listener, acks) = lower_max_qos(name, false).await;
+    interrupt_connections(&listener).await;
+    let mut remote = Remote::accept(&listener, true).await;
+    expect_release(&mut remote, acks[0].packet_id).await;
+}
+
+#[tokio::test]
+async fn a_restored_bridge_keeps_its_handshakes_while_the_network_fails() {
+    let name = "a_restored_bridge_keeps_its_handshakes_while_the_network_fails";
+    let (mut site, listener) = start(name, "t out 2").await;
+    restore(&mut site, &listener, LOWER_MAX_QOS).await;
+    publish(&site, "new").await;
+    interrupt_connections(&listener).await;
+    let mut remote = Remote::accept(&listener, true).await;
+    expect_release(&mut remote, PacketId::MIN).await;
+}
+
 #[tokio::test]
 async fn a_restored_bridge_that_had_connected_below_qos_2_releases_nothing() {
     let name = "a_restored_bridge_that_had_connected_below_qos_2_releases_nothing";
@@ -155,7 +188,7 @@ async fn a_bridge_releases_the_handshakes_that_it_opened_during_a_rollback() {
     let packet_id = rolled_back.message().await.packet_id.unwrap();
     let ack = Ack::success(packet_id);
     rolled_back.send(&Packet::Pubrec(ack.clone())).await;
-    expect_release(&mut rolled_back, packet_id).await;
+    assert_eq!(rolled_back.next().await, Some(Packet::Pubrel(ack.clone())));
 
     let mut remote = restart_as(&mut site, &new, LOWER_MAX_QOS, &listener).await;
     expect_release(&mut remote, packet_id).await;

@@ -96,6 +96,12 @@ impl Remote {
         self.send(&Packet::Suback(suback)).await;
     }
 
+    /// Expects PINGREQ before any other packet, and responds.
+    pub(super) async fn answer_ping(&mut self) {
+        assert_eq!(self.next().await, Some(Packet::Pingreq));
+        self.send(&Packet::Pingresp).await;
+    }
+
     /// Responds only to PINGREQ, until the connection ends.
     pub(super) async fn answer_pings(mut self) {
         while let Some(packet) = self.next().await {
@@ -138,7 +144,7 @@ async fn an_unfinished_message_of_a_removed_topic_is_released_at_the_remote_brok
 
 /// Forwards two QoS 2 messages, and restarts the node with `max_qos = 1` before either is complete. If
 /// `accepts_first`, the first one has its PUBREC. Returns their successful acknowledgements too.
-async fn lower_max_qos(
+pub(super) async fn lower_max_qos(
     name: &'static str,
     accepts_first: bool,
 ) -> (Cluster, TcpListener, Vec<Ack>) {
@@ -195,6 +201,7 @@ async fn a_lowered_max_qos_gets_a_bridge_past_a_broker_without_qos_2() {
     let (_site, listener, _) = lower_max_qos(name, false).await;
     for _ in 0..3 {
         let mut remote = Remote::accept(&listener, true).await;
+        remote.answer_ping().await;
         remote.wait_for(PacketType::Pubrel).await;
     }
     let mut remote = Remote::accept(&listener, true).await;

@@ -258,8 +258,17 @@ impl Link {
             .await
     }
 
-    /// Sends requests, and waits for a `response` to each. The responses can be behind a backlog of
-    /// messages on a slow link, so only the caller can limit the total time.
+    /// Sends PINGREQ, and waits for the response.
+    ///
+    /// # Errors
+    /// The connection fails, or the broker is silent.
+    pub(super) async fn ping(&mut self) -> Result<(), BridgeError> {
+        self.exchange([Packet::Pingreq], PacketType::Pingresp, |_| {})
+            .await
+    }
+
+    /// Sends one or more requests, and waits for a `response` to each. The responses can be behind a
+    /// backlog of messages on a slow link, so only the caller can limit the total time.
     ///
     /// # Errors
     /// The connection fails, or the broker is silent, or has read and ignored a request.
@@ -278,13 +287,16 @@ impl Link {
         let mut tick = interval(TICK_INTERVAL);
         // After a failed write, the responses that preceded the end of the connection can still be read.
         let mut can_write = true;
-        while !requests.is_empty() {
+        // `requests` is empty from the start if the only request is a ping.
+        let mut has_response = false;
+        while !has_response || !requests.is_empty() {
             tokio::select! {
                 packet = self.incoming.read() => {
                     let packet = packet?;
                     let may_respond = packet.packet_type() == response || packet == Packet::Pingresp;
                     let is_response = may_respond && requests.on_received(&packet);
                     if is_response {
+                        has_response = true;
                         on_response(packet);
                     } else {
                         self.incoming.postponed.push(packet);

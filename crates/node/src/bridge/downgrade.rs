@@ -11,8 +11,6 @@ use super::record::{Qos2Use, Record};
 use super::remote::Remote;
 use super::{Attempts, BridgeTask};
 
-/// After this many failed releases, a broker that is not known to support QoS 2 is assumed not to.
-const FAILED_RELEASES_MAX: u32 = 3;
 /// From this cluster version on, every node that can run a bridge keeps its [`Qos2Use`] current.
 const VERSION_WITH_QOS_2_USE: u32 = 9;
 
@@ -43,7 +41,7 @@ impl BridgeTask {
             let packet_ids = self.qos_2_in_flight();
             if earlier == Qos2Use::Confirmed {
                 self.release(remote, &packet_ids, attempts).await?;
-            } else if !packet_ids.is_empty() {
+            } else {
                 self.release_if_supported(remote, &packet_ids, attempts)
                     .await?;
             }
@@ -54,29 +52,6 @@ impl BridgeTask {
             current = Qos2Use::Possible;
         }
         Record::set_qos_2(&self.broker, &self.bridge, current).await
-    }
-
-    /// Sends PUBREL for each packet ID, unless the remote broker seems to lack QoS 2.
-    pub(super) async fn release_if_supported(
-        &self,
-        remote: &mut Remote,
-        packet_ids: &[PacketId],
-        attempts: &mut Attempts,
-    ) -> Result<(), BridgeError> {
-        if !attempts.release.has_response() && attempts.release.failures() >= FAILED_RELEASES_MAX {
-            tracing::warn!(
-                bridge = %self.bridge.name,
-                packet_ids = packet_ids.len(),
-                "the remote broker does not respond to PUBREL, and may never deliver the messages \
-                 that it has received at QoS 2"
-            );
-            return Ok(());
-        }
-        // A broker that ignores PUBREL could take a long time to read all of them.
-        if let Some(first) = packet_ids.first() {
-            self.release(remote, &[*first], attempts).await?;
-        }
-        self.release(remote, packet_ids, attempts).await
     }
 
     /// Returns the packet IDs of the outgoing session's unfinished QoS 2 messages, oldest first.

@@ -17,6 +17,8 @@ use super::{Attempts, BridgeTask};
 
 /// The first attempt may take this many times the bridge's `response_timeout`.
 const RESPONSE_TIMEOUTS: u32 = 4;
+/// After this many refusals, a broker that is not known to support QoS 2 is assumed not to.
+const REFUSALS_MAX: u32 = 3;
 
 /// The progress of a release. It is valid only until the bridge uses the packet IDs again.
 #[derive(Debug, Default)]
@@ -26,17 +28,13 @@ pub(super) struct Release {
     /// The attempts that timed out without a response. Each one doubles the time limit, so that the
     /// bridge eventually gets past a backlog that every connection receives first.
     timeouts: u32,
-    /// The attempts that failed for another reason without a response.
-    failures: u32,
+    /// The connections on which the broker responded to a ping, but not to the PUBREL that followed.
+    refusals: u32,
 }
 
 impl Release {
-    pub(super) fn failures(&self) -> u32 {
-        self.failures
-    }
-
     /// Returns whether the remote broker has responded to any PUBREL.
-    pub(super) fn has_response(&self) -> bool {
+    fn has_response(&self) -> bool {
         !self.completed.is_empty()
     }
 
@@ -55,10 +53,16 @@ impl Release {
 
     /// Records an attempt that ended without any response.
     fn on_no_response(&mut self, cause: &BridgeError) {
-        if matches!(cause, BridgeError::ReleaseTimeout(_)) {
+        if cause.is_release_timeout() {
             self.timeouts = self.timeouts.saturating_add(1);
-        } else {
-            self.failures = self.failures.saturating_add(1);
+        }
+    }
+
+    /// Records that the first PUBREL has failed on a connection that had worked until then.
+    fn on_failed_probe(&mut self, error: &BridgeError) {
+        // After a timeout, the response may still be behind a backlog.
+        if !error.is_release_timeout() {
+            self.refusals = self.refusals.saturating_add(1);
         }
     }
 }
@@ -96,6 +100,55 @@ impl BridgeTask {
             cause: Box::new(cause),
         })
     }
+
+    /// Sends PUBREL for each packet ID, unless the remote broker seems to lack QoS 2.
+    ///
+    /// # Errors
+    /// The connection fails, or the broker does not respond in time.
+    pub(super) async fn release_if_supported(
+        &self,
+        remote: &mut Remote,
+        packet_ids: &[PacketId],
+        attempts: &mut Attempts,
+    ) -> Result<(), BridgeError> {
+        let Some(first) = packet_ids.first() else {
+            return Ok(());
+        };
+        if !attempts.release.has_response() {
+            if attempts.release.refusals >= REFUSALS_MAX {
+                tracing::warn!(
+                    bridge = %self.bridge.name,
+                    packet_ids = packet_ids.len(),
+                    "the remote broker does not respond to PUBREL, and may never deliver the \
+                     messages that it has received at QoS 2"
+                );
+                return Ok(());
+            }
+            self.probe_qos_2(remote, *first, attempts).await?;
+        }
+        self.release(remote, packet_ids, attempts).await
+    }
+
+    /// Releases a single packet ID, because a broker that ignores PUBREL could take a long time to read
+    /// all of them. A ping goes first: a connection that fails without any PUBREL says nothing about QoS 2.
+    async fn probe_qos_2(
+        &self,
+        remote: &mut Remote,
+        packet_id: PacketId,
+        attempts: &mut Attempts,
+    ) -> Result<(), BridgeError> {
+        let limit = attempts.release.time_limit(self.bridge.response_timeout);
+        let pinged = timeout(limit, remote.link.ping()).await;
+        if let Err(cause) = pinged.unwrap_or(Err(BridgeError::ReleaseTimeout(limit))) {
+            attempts.release.on_no_response(&cause);
+            return Err(BridgeError::PingBeforeRelease(Box::new(cause)));
+        }
+        let released = self.release(remote, &[packet_id], attempts).await;
+        if let Err(error) = &released {
+            attempts.release.on_failed_probe(error);
+        }
+        released
+    }
 }
 
 #[cfg(test)]
@@ -113,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_doubles_the_time_limit_and_is_no_failure() {
+    fn a_timeout_doubles_the_time_limit() {
         let second = Duration::from_secs(1);
         let mut release = Release::default();
         release.on_no_response(&BridgeError::Closed);
@@ -122,6 +175,18 @@ mod tests {
             assert_eq!(limit, second * expected_s);
             release.on_no_response(&BridgeError::ReleaseTimeout(limit));
         }
-        assert_eq!(release.failures(), 1);
+    }
+
+    #[test]
+    fn a_timeout_is_no_refusal() {
+        let timed_out = BridgeError::ReleaseTimeout(Duration::from_secs(1));
+        let mut release = Release::default();
+        for (cause, refusals) in [(timed_out, 0), (BridgeError::Closed, 1)] {
+            release.on_failed_probe(&BridgeError::Unreleased {
+                remaining: 1,
+                cause: Box::new(cause),
+            });
+            assert_eq!(release.refusals, refusals);
+        }
     }
 }
