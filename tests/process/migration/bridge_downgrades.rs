@@ -46,6 +46,14 @@ async fn expect_release(remote: &mut Remote, packet_id: PacketId) {
     assert_eq!(remote.next().await, Some(wanted));
 }
 
+/// Expects the PUBREL of every packet ID after the first, without responding.
+async fn expect_other_releases(remote: &mut Remote) {
+    for packet_id in (2..=u16::MAX).filter_map(PacketId::new) {
+        let wanted = Packet::Pubrel(Ack::success(packet_id));
+        assert_eq!(remote.next().await, Some(wanted));
+    }
+}
+
 #[tokio::test]
 async fn a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered() {
     let name = "a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered";
@@ -60,10 +68,10 @@ async fn a_restored_bridge_releases_its_packet_ids_however_its_qos_is_lowered() 
         publish(&site, "new").await;
         let mut remote = Remote::accept(&listener, true).await;
         expect_release(&mut remote, PacketId::MIN).await;
+        expect_other_releases(&mut remote).await;
         remote
             .send(&Packet::Pubcomp(Ack::success(PacketId::MIN)))
             .await;
-        remote.wait_for(PacketType::Pubrel).await;
         drop(remote);
 
         // The broker has responded, so lost connections do not end the attempts.
@@ -87,16 +95,25 @@ async fn a_restored_bridge_with_a_lowered_qos_gets_past_a_broker_without_qos_2()
     let (mut site, listener) = start(name, "t out 2").await;
     restore(&mut site, &listener, LOWER_MAX_QOS).await;
     publish(&site, "new").await;
-    // The other packet IDs wait for the response to the first one.
-    let mut silent = Remote::accept(&listener, true).await;
-    expect_release(&mut silent, PacketId::MIN).await;
-    while let Some(packet) = silent.next().await {
-        assert_ne!(packet.packet_type(), PacketType::Pubrel);
-    }
-    for _ in 0..2 {
+    for _ in 0..3 {
         let mut closing = Remote::accept(&listener, true).await;
         expect_release(&mut closing, PacketId::MIN).await;
     }
+    let mut remote = Remote::accept(&listener, true).await;
+    assert_eq!(remote.message().await.payload, "new");
+}
+
+/// Mosquitto acts on a PUBREL even if its output queue has no room for the response.
+#[tokio::test]
+async fn a_restored_bridge_sends_every_release_to_a_broker_that_responds_to_none() {
+    let name = "a_restored_bridge_sends_every_release_to_a_broker_that_responds_to_none";
+    let (mut site, listener) = start(name, "t out 2").await;
+    restore(&mut site, &listener, LOWER_MAX_QOS).await;
+    publish(&site, "new").await;
+    let mut busy = Remote::accept(&listener, true).await;
+    expect_release(&mut busy, PacketId::MIN).await;
+    expect_other_releases(&mut busy).await;
+    busy.answer_pings().await;
     let mut remote = Remote::accept(&listener, true).await;
     assert_eq!(remote.message().await.payload, "new");
 }
@@ -120,6 +137,7 @@ async fn a_bridge_with_a_lowered_qos_keeps_its_handshakes_while_the_network_fail
     interrupt_connections(&listener).await;
     let mut remote = Remote::accept(&listener, true).await;
     expect_release(&mut remote, acks[0].packet_id).await;
+    assert_eq!(remote.next().await, Some(Packet::Pubrel(acks[1].clone())));
 }
 
 #[tokio::test]

@@ -59,7 +59,7 @@ pub(super) enum BridgeError {
     )]
     Unreleased { remaining: usize, cause: Box<Self> },
     #[error(
-        "the remote broker did not respond to the ping that precedes the bridge's PUBREL packets ({0}): check the network, and see 'Lowering the maximum QoS' in the manual"
+        "the remote broker did not respond to the ping that precedes the bridge's PUBREL packets ({0}): the link may be failing or overloaded, see 'Lowering the maximum QoS' in the manual"
     )]
     PingBeforeRelease(Box<Self>),
     #[error("the {side} broker sent DISCONNECT: {}", reason_code::describe(*.reason))]
@@ -87,14 +87,6 @@ impl BridgeError {
     /// Attributes the error to an established connection to the remote broker.
     pub(super) fn of_remote(self) -> Self {
         Self::Remote(Box::new(self))
-    }
-
-    /// Returns whether a release of packet IDs has reached its time limit.
-    pub(super) fn is_release_timeout(&self) -> bool {
-        if let Self::Unreleased { cause, .. } = self {
-            return cause.is_release_timeout();
-        }
-        matches!(self, Self::ReleaseTimeout(_))
     }
 
     /// Returns whether the remote broker may have ended the connection only to slow the bridge down.

@@ -28,7 +28,7 @@ pub(super) struct Release {
     /// The attempts that timed out without a response. Each one doubles the time limit, so that the
     /// bridge eventually gets past a backlog that every connection receives first.
     timeouts: u32,
-    /// The connections on which the broker responded to a ping, but not to the PUBREL that followed.
+    /// The connections on which the broker responded to a ping, but to none of the PUBRELs that followed.
     refusals: u32,
 }
 
@@ -53,15 +53,21 @@ impl Release {
 
     /// Records an attempt that ended without any response.
     fn on_no_response(&mut self, cause: &BridgeError) {
-        if cause.is_release_timeout() {
+        if matches!(cause, BridgeError::ReleaseTimeout(_)) {
             self.timeouts = self.timeouts.saturating_add(1);
         }
     }
 
-    /// Records that the first PUBREL has failed on a connection that had worked until then.
-    fn on_failed_probe(&mut self, error: &BridgeError) {
-        // After a timeout, the response may still be behind a backlog.
-        if !error.is_release_timeout() {
+    /// Records that the PUBRELs have failed on a connection that had worked until then.
+    fn on_failure_after_ping(&mut self, cause: &BridgeError) {
+        // The responses may still be behind a backlog.
+        if matches!(cause, BridgeError::ReleaseTimeout(_)) {
+            return;
+        }
+        if matches!(cause, BridgeError::RequestIgnored(_)) {
+            // The broker has read every PUBREL, so another attempt would release nothing more.
+            self.refusals = REFUSALS_MAX;
+        } else {
             self.refusals = self.refusals.saturating_add(1);
         }
     }
@@ -111,41 +117,28 @@ impl BridgeTask {
         packet_ids: &[PacketId],
         attempts: &mut Attempts,
     ) -> Result<(), BridgeError> {
-        let Some(first) = packet_ids.first() else {
-            return Ok(());
-        };
-        if !attempts.release.has_response() {
-            if attempts.release.refusals >= REFUSALS_MAX {
-                tracing::warn!(
-                    bridge = %self.bridge.name,
-                    packet_ids = packet_ids.len(),
-                    "the remote broker does not respond to PUBREL, and may never deliver the \
-                     messages that it has received at QoS 2"
-                );
-                return Ok(());
-            }
-            self.probe_qos_2(remote, *first, attempts).await?;
+        if packet_ids.is_empty() || attempts.release.has_response() {
+            return self.release(remote, packet_ids, attempts).await;
         }
-        self.release(remote, packet_ids, attempts).await
-    }
-
-    /// Releases a single packet ID, because a broker that ignores PUBREL could take a long time to read
-    /// all of them. A ping goes first: a connection that fails without any PUBREL says nothing about QoS 2.
-    async fn probe_qos_2(
-        &self,
-        remote: &mut Remote,
-        packet_id: PacketId,
-        attempts: &mut Attempts,
-    ) -> Result<(), BridgeError> {
+        if attempts.release.refusals >= REFUSALS_MAX {
+            tracing::warn!(
+                bridge = %self.bridge.name,
+                packet_ids = packet_ids.len(),
+                "the remote broker does not respond to PUBREL, and may never deliver the messages \
+                 that it has received at QoS 2"
+            );
+            return Ok(());
+        }
+        // A ping goes first, because a connection that fails without any PUBREL says nothing about QoS 2.
         let limit = attempts.release.time_limit(self.bridge.response_timeout);
         let pinged = timeout(limit, remote.link.ping()).await;
         if let Err(cause) = pinged.unwrap_or(Err(BridgeError::ReleaseTimeout(limit))) {
             attempts.release.on_no_response(&cause);
             return Err(BridgeError::PingBeforeRelease(Box::new(cause)));
         }
-        let released = self.release(remote, &[packet_id], attempts).await;
-        if let Err(error) = &released {
-            attempts.release.on_failed_probe(error);
+        let released = self.release(remote, packet_ids, attempts).await;
+        if let Err(BridgeError::Unreleased { cause, .. }) = &released {
+            attempts.release.on_failure_after_ping(cause);
         }
         released
     }
@@ -178,14 +171,16 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_no_refusal() {
+    fn a_failure_counts_by_what_it_shows_about_the_broker() {
         let timed_out = BridgeError::ReleaseTimeout(Duration::from_secs(1));
-        let mut release = Release::default();
-        for (cause, refusals) in [(timed_out, 0), (BridgeError::Closed, 1)] {
-            release.on_failed_probe(&BridgeError::Unreleased {
-                remaining: 1,
-                cause: Box::new(cause),
-            });
+        let ignored = BridgeError::RequestIgnored(codec::PacketType::Pubrel);
+        for (cause, refusals) in [
+            (timed_out, 0),
+            (BridgeError::Closed, 1),
+            (ignored, REFUSALS_MAX),
+        ] {
+            let mut release = Release::default();
+            release.on_failure_after_ping(&cause);
             assert_eq!(release.refusals, refusals);
         }
     }
