@@ -20,7 +20,7 @@
 //! | 0 | | `AppliedState`: applied entry, membership, live slot |
 //! | 1, 2 | the state machine's key | the state machine's value in slot A or slot B |
 //!
-//! Many rows under one long client ID or group name are stored as one row (`packed.rs`).
+//! The rows under one long client ID or group name are stored as one row (`packed.rs`).
 //!
 //! A snapshot is received into the inactive slot; a single write of `AppliedState` installs it.
 

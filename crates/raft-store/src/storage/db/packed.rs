@@ -17,9 +17,6 @@ use rocksdb::{DB, ReadOptions, WriteBatch};
 use crate::model::encoding::{Change, Changes, split_long_name};
 use crate::storage::entry::TABLES_FORMAT_9;
 
-/// Rows are packed while the copies of their prefix would exceed this size. Fewer rows stay separate,
-/// so that a change rewrites only its own row.
-const REPEATED_BYTES_MAX: usize = 4 << 20;
 /// The copies of names that one write may hold. A write takes about three times its size in memory.
 const WRITE_BYTES_MAX: usize = 128 << 20;
 
@@ -88,40 +85,22 @@ pub(super) fn stage(
         }
         return Ok(());
     }
-    let (before, was_packed) = read(db, prefix)?;
-    let mut after = before.clone();
-    for (rest, value) in changes {
-        match value {
-            Some(value) => after.insert(rest, value),
-            None => after.remove(&rest),
-        };
-    }
-    let are_many = |rows: &Rows| prefix.len().saturating_mul(rows.len()) > REPEATED_BYTES_MAX;
-    if !was_packed && !are_many(&before) && !are_many(&after) {
-        stage_separately(prefix, &before, &after, batch);
-        return Ok(());
-    }
-    if !was_packed && !before.is_empty() {
+    let (mut rows, was_packed) = read(db, prefix)?;
+    if !was_packed && !rows.is_empty() {
         batch.delete_range(prefix.to_vec(), end_of(prefix));
     }
-    if are_many(&after) {
-        batch.put(prefix, pack(&after));
-    } else {
+    for (rest, value) in changes {
+        match value {
+            Some(value) => rows.insert(rest, value),
+            None => rows.remove(&rest),
+        };
+    }
+    if !rows.is_empty() {
+        batch.put(prefix, pack(&rows));
+    } else if was_packed {
         batch.delete(prefix);
-        stage_separately(prefix, &Rows::new(), &after, batch);
     }
     Ok(())
-}
-
-fn stage_separately(prefix: &[u8], before: &Rows, after: &Rows, batch: &mut WriteBatch) {
-    for rest in before.keys().filter(|rest| !after.contains_key(*rest)) {
-        batch.delete([prefix, rest].concat());
-    }
-    for (rest, value) in after {
-        if before.get(rest) != Some(value) {
-            batch.put([prefix, rest].concat(), value);
-        }
-    }
 }
 
 /// Returns the rows under a prefix, and whether they are packed.
@@ -192,8 +171,6 @@ mod tests {
     use crate::storage::entry::tables_format;
 
     const NAME_BYTES: usize = 60_000;
-    /// The most rows of such a name that stay separate.
-    const SEPARATE_MAX: u64 = (REPEATED_BYTES_MAX / (NAME_BYTES + 2)) as u64;
 
     /// A database, and a map with the rows that it must yield.
     struct Tested {
@@ -266,20 +243,18 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_packed_once_their_name_is_repeated_too_often_and_read_the_same() {
+    fn the_rows_of_a_long_name_are_stored_as_one_and_read_the_same() {
         let mut tested = Tested::new();
         tested.save('a', 0..2, Some(1));
         tested.save('c', 0..2, Some(1));
-        tested.save('b', 0..SEPARATE_MAX, Some(1));
-        assert_eq!(tested.stored_rows(), 4 + SEPARATE_MAX);
-        tested.save('b', SEPARATE_MAX..SEPARATE_MAX + 1, Some(2));
-        assert_eq!(tested.stored_rows(), 4 + 1);
+        assert!(tested.save('b', 0..60, Some(1)) < 2 * NAME_BYTES);
+        assert_eq!(tested.stored_rows(), 3);
         assert!(tested.save('b', 5..500, Some(3)) < 2 * NAME_BYTES);
         tested.save('b', 1..499, None);
-        assert_eq!(tested.stored_rows(), 4 + 2);
         tested.save('a', 0..1, None);
-        tested.save('b', 0..500, None);
         assert_eq!(tested.stored_rows(), 3);
+        tested.save('b', 0..500, None);
+        assert_eq!(tested.stored_rows(), 2);
     }
 
     #[test]
@@ -293,7 +268,9 @@ mod tests {
         tested.save('b', 0..1, Some(2));
         assert_eq!(tested.stored_rows(), 200 + 1);
         tested.save('b', 2..too_many, None);
-        assert_eq!(tested.stored_rows(), 200 + 2);
+        assert_eq!(tested.stored_rows(), 200 + 1);
+        tested.save('b', 0..2, None);
+        assert_eq!(tested.stored_rows(), 200);
     }
 
     #[test]
