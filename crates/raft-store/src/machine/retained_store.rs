@@ -35,7 +35,8 @@ pub(super) struct RetainedMessages {
     /// Contents by version.
     cached: BTreeMap<u64, Arc<StoredMessage>>,
     cached_bytes: u64,
-    /// The memory that the messages stored since the last save take beyond their size.
+    /// The memory that the messages stored since the last save take beyond their size, and the topics
+    /// of those that were removed. No entry accounts for a message that expires.
     unsaved_overhead_bytes: u64,
     /// Every lower version has been taken for a save.
     saved_below: u64,
@@ -196,6 +197,8 @@ impl RetainedMessages {
     pub(super) fn remove(&mut self, topic: &TopicName) {
         if let Some(removed) = self.topics.remove(topic) {
             self.forget(topic, removed);
+            let key_bytes = u64::try_from(topic.as_bytes().len()).unwrap_or(u64::MAX);
+            self.unsaved_overhead_bytes = self.unsaved_overhead_bytes.saturating_add(key_bytes);
         }
     }
 
@@ -346,7 +349,7 @@ impl RetainedMessages {
         self.unsaved_overhead_bytes = 0;
     }
 
-    /// Returns the memory that the messages stored since the last save take beyond their size.
+    /// Returns the memory that the next save takes beyond the size of the new messages.
     pub(super) fn unsaved_overhead_bytes(&self) -> u64 {
         self.unsaved_overhead_bytes
     }

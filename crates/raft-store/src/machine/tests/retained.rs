@@ -117,6 +117,20 @@ fn what_expired_is_not_seen_and_makes_room() {
 }
 
 #[test]
+fn the_topics_of_expired_messages_count_toward_the_next_save() {
+    let mut tested = Tested::new();
+    let mut message = message(&"t".repeat(60_000), "1", Qos::AtLeastOnce);
+    message.properties.message_expiry_interval = Some(5);
+    let expires_at = tested.machine.expiry_of(&message);
+    tested.machine.store_value(&message, 1, expires_at);
+    tested.machine.take_changes();
+    tested.wait_s(5);
+    tested.answer(&Command::Barrier);
+    assert_eq!(tested.machine.retained_count(), 0);
+    assert!(tested.machine.unsaved_bytes() >= 60_000);
+}
+
+#[test]
 fn pages_go_on_where_the_last_one_ended() {
     let mut tested = Tested::new();
     for topic in ["a", "b", "c"] {
