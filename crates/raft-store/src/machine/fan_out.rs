@@ -18,7 +18,7 @@ use session::BodyRef;
 
 use super::Machine;
 use super::publish::{Original, Reached};
-use super::steps::{JOB_COST, SESSION_COST};
+use super::steps::{JOB_COST, SESSION_COST, name_cost};
 use crate::model::command::{Effect, Response};
 use crate::model::paging::{FanOut, Pass};
 use crate::model::state::StateKey;
@@ -69,6 +69,20 @@ fn memory(fan_out: &FanOut) -> usize {
 /// Returns the units of work for one recipient.
 fn cost(fan_out: &FanOut) -> u64 {
     if fan_out.is_job { JOB_COST } else { 1 }
+}
+
+/// Keeps the first groups whose names cost at most `units_max` for one job, and at least one. Returns
+/// whether any was removed.
+fn keep_affordable(groups: &mut Vec<Match<ClientId>>, units_max: u64) -> bool {
+    let mut spent = 0_u64;
+    for (index, group) in groups.iter().enumerate() {
+        spent = spent.saturating_add(name_cost(&group.subscriber));
+        if index > 0 && spent > units_max {
+            groups.truncate(index);
+            return true;
+        }
+    }
+    false
 }
 
 fn units(count: usize) -> u64 {
@@ -312,6 +326,7 @@ impl Machine {
         let deliveries = messages.iter().map(|(_, it)| cost(&it.fan_out)).sum();
         let per_session = per_session.saturating_add(deliveries).max(1);
         let sessions_max = usize::try_from((quantum / per_session).max(1)).unwrap_or(usize::MAX);
+        let per_message = quantum / units(messages.len()).max(1);
         let mut upto: Option<ClientId> = None;
         let mut runs = Vec::new();
         for messages in by_topic() {
@@ -320,13 +335,16 @@ impl Machine {
             };
             let (topic, mut matches) = (&first.fan_out.topic, Vec::new());
             let is_publisher = |subscriber: &ClientId| subscriber == publisher;
-            let has_more = self.recipients(first.fan_out.is_job).route(
+            let mut has_more = self.recipients(first.fan_out.is_job).route(
                 topic,
                 after,
                 sessions_max,
                 is_publisher,
                 &mut matches,
             );
+            if first.fan_out.is_job {
+                has_more |= keep_affordable(&mut matches, per_message);
+            }
             if let Some(last) = matches.last().filter(|_| has_more)
                 && upto.as_ref().is_none_or(|upto| last.subscriber < *upto)
             {
@@ -356,6 +374,9 @@ impl Machine {
         let mut reached = Reached::default();
         self.deliver_to(matched, &message, &mut reached, effects);
         self.budget.spend(cost(fan_out));
+        if fan_out.is_job {
+            self.budget.spend(name_cost(&matched.subscriber));
+        }
         if reached.rejected
             && let Some(pending) = self.fan_outs.pending.get_mut(&number)
             && !std::mem::replace(&mut pending.fan_out.rejected, true)

@@ -8,7 +8,7 @@ use session::{Body, BodyRef, Delivery, DropCause, Input, Output, effective_qos};
 
 use super::Machine;
 use super::bodies::{NewBody, Referrers};
-use super::steps::JOB_COST;
+use super::steps::{JOB_COST, name_cost};
 use crate::model::command::{Acknowledgement, CloseReason, Effect, Publish, Refusal, Response};
 use crate::model::feature::Feature;
 use crate::model::ids::{Epoch, Holder};
@@ -160,9 +160,12 @@ impl Machine {
             .recipients(true)
             .route(job.topic, None, max, |_| false, &mut matches);
         let count = u64::try_from(matches.len()).unwrap_or(u64::MAX);
-        self.budget.spend(count.saturating_mul(JOB_COST));
+        let for_names: u64 = matches.iter().map(|it| name_cost(&it.subscriber)).sum();
+        let is_costly = for_names > self.budget.allowance();
+        self.budget
+            .spend(count.saturating_mul(JOB_COST).saturating_add(for_names));
         self.matches = matches;
-        let waits = is_wide || self.fan_outs.precedes(publisher, None);
+        let waits = is_wide || is_costly || self.fan_outs.precedes(publisher, None);
         self.deliver_to_matches(
             &job,
             if waits { Spread::InSteps } else { Spread::Now },

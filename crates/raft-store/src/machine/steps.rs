@@ -1,6 +1,8 @@
 //! PURE. The work budget of a batch, and the steps that continue what a command could not finish
 //! within it (decision 0062). Until the log sets a layout, the budget is unlimited.
 
+use codec::ClientId;
+
 use super::Machine;
 use crate::model::command::{Effect, Refusal, Response};
 use crate::model::feature::Feature;
@@ -13,6 +15,13 @@ const ALLOWANCE_MIN: u64 = 16;
 pub(super) const SESSION_COST: u64 = 3;
 /// Units of work for queuing a job in one group.
 pub(super) const JOB_COST: u64 = 2;
+/// Parsing and comparing this much of the name of a group's queue is one unit of work.
+const NAME_BYTES_PER_UNIT: usize = 512;
+
+/// Returns the units of work beyond [`JOB_COST`] for queuing a job in a group with a long name.
+pub(super) fn name_cost(queue: &ClientId) -> u64 {
+    u64::try_from(queue.as_str().len() / NAME_BYTES_PER_UNIT).unwrap_or(u64::MAX)
+}
 
 /// The units of work that the current batch may still use.
 #[derive(Clone, Copy, Debug)]

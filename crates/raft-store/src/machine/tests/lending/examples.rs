@@ -405,6 +405,28 @@ fn steps_queue_one_body_for_many_groups() {
 }
 
 #[test]
+fn a_step_queues_a_job_in_fewer_groups_if_their_names_are_long() {
+    let mut world = current(200);
+    for number in 0..10 {
+        let declaration = Declaration {
+            messages_max: 9,
+            bytes_max: 999,
+            dead_letters: None,
+        };
+        // Each name costs 58 units.
+        let group = Arc::new(filter(&format!("$share/{number:x<30000}/t")));
+        world.order(0, GroupCommand::Declare(group, Some(declaration)));
+    }
+    world.try_publish(Qos::AtLeastOnce, false, 0);
+    assert_eq!(world.backlog(), 0);
+    world.apply(0, &Command::Step);
+    assert!((1..=4).contains(&world.backlog()));
+    world.shards[0].1.restart();
+    world.run_leaders();
+    assert_eq!(world.backlog(), 10);
+}
+
+#[test]
 fn no_job_is_lent_to_a_member_whose_node_has_ended() {
     let mut world = current(1);
     world.declare(100, 0);

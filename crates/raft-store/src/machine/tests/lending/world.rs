@@ -24,8 +24,9 @@ pub(super) const LIMITS: QueueLimits = QueueLimits {
     disk_share_bytes: None,
 };
 
+/// Returns a filter that is so long that its bytes count toward the limits on memory and work.
 pub(super) fn group() -> Group {
-    Arc::new(filter("$share/g/t"))
+    Arc::new(filter(&format!("$share/{}/t", "g".repeat(512))))
 }
 
 fn name(worker: usize) -> ClientId {
