@@ -53,6 +53,7 @@ mod expiry;
 pub mod group;
 mod inbound;
 mod limits;
+mod long_filters;
 mod outbound;
 mod packet_ids;
 mod parts;
@@ -79,4 +80,5 @@ pub mod internal {
     pub use crate::group::declines::{Declines, KeptBacklog};
     pub use crate::group::history::History;
     pub use crate::group::turns::Turns;
+    pub use crate::long_filters::{ORDINARY_FILTER_BYTES, excess_bytes};
 }

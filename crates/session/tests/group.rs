@@ -25,7 +25,7 @@ use session::group::{Input, Loss, Policy, Status};
 
 use world::{Spec, World, group};
 
-const GROUPS: usize = 2;
+const GROUPS: usize = 3;
 const WORKERS: usize = 4;
 const LEVELS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
 

@@ -157,6 +157,7 @@ pub(super) async fn declare(
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
     if !broker.cluster.knows(&client_id) {
         import::admit(&broker.resources, &client_id)?;
+        import::admit_filters(&broker.resources, [&filter])?;
     }
     let declaration = Declaration {
         messages_max: body.max_messages.unwrap_or(u32::MAX),

@@ -13,6 +13,7 @@ use raft_store::{
 };
 use session::Subscription;
 use session::group::suspended;
+use session::internal::{ORDINARY_FILTER_BYTES, excess_bytes};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
@@ -256,6 +257,7 @@ fn validate(
         )));
     }
     admit(&broker.resources, &client_id)?;
+    admit_filters(&broker.resources, filters.iter().map(|(filter, _)| filter))?;
     let owner = body.user.as_deref().map(Utf8::try_from).transpose();
     let expires_in_s = body.expires_in_s.unwrap_or(u32::MAX);
     let import = ImportSession {
@@ -348,6 +350,19 @@ fn identifier(value: u32) -> Result<SubscriptionIdentifier, Problem> {
             "invalid subscription identifier {value}: expected 1 to 268435455"
         ))
     })
+}
+
+/// Checks that the cluster has capacity for these new filters.
+pub(super) fn admit_filters<'a>(
+    resources: &Resources,
+    filters: impl IntoIterator<Item = &'a TopicFilter>,
+) -> Result<(), Problem> {
+    if resources.admits_long_filters(filters.into_iter().map(excess_bytes).sum()) {
+        return Ok(());
+    }
+    Err(Problem::conflict(format!(
+        "the cluster has no capacity for further filters of more than {ORDINARY_FILTER_BYTES} bytes: shorten them, or raise limits.memory_high"
+    )))
 }
 
 /// Checks that the cluster has capacity for the session.

@@ -31,6 +31,11 @@ pub(super) const NO_RESOURCES: Row = Row {
     reason_code: ReasonCode::QuotaExceeded,
     text: "the cluster is short of memory or disk space",
 };
+pub(super) const LONG_FILTERS: Row = Row {
+    label: "long_filters",
+    reason_code: ReasonCode::QuotaExceeded,
+    text: "the cluster stores as many long filters as limits.memory_high allows",
+};
 pub(super) const TOO_MANY: Row = Row {
     label: "subscriptions_max",
     reason_code: ReasonCode::QuotaExceeded,

@@ -21,14 +21,16 @@ use crate::base::clock;
 use crate::base::warning_limit::WarningLimit;
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::end::End;
-use crate::connection::refusal::{NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS};
+use crate::connection::refusal::{
+    LONG_FILTERS, NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS,
+};
 use crate::connection::retained::FilterRead;
 use crate::connection::session_store::SessionStore;
 use crate::connection::{Connection, reason_string};
 use crate::metrics::causes::{LossCause, Row};
 use crate::metrics::count::{self, AclAction};
-use crate::resources::overload::{Request, SessionKind};
 
+mod capacity;
 mod created;
 mod pending;
 mod permits;
@@ -48,6 +50,8 @@ struct SubscriptionQuota {
     is_scarce: bool,
     /// How many more filters may wait for their retained messages.
     reads_left: usize,
+    /// The `excess_bytes` of the accepted filters that the shards have yet to store.
+    long_filter_bytes: usize,
 }
 
 impl SubscriptionQuota {
@@ -194,6 +198,7 @@ impl Connection {
             reads_left: max
                 .saturating_add(EXTRA_WAITING_FILTERS_MAX)
                 .saturating_sub(self.retained.requested_filters()),
+            long_filter_bytes: 0,
         }
     }
 
@@ -226,6 +231,11 @@ impl Connection {
         if !self.has_resources_for(filter) {
             return self.reject_filter(filter, NO_RESOURCES);
         }
+        let long_bytes = self.added_filter_bytes(filter);
+        let long_filter_bytes = quota.long_filter_bytes.saturating_add(long_bytes);
+        if long_bytes > 0 && !self.broker.resources.admits_long_filters(long_filter_bytes) {
+            return self.reject_beyond_limit(filter, LONG_FILTERS);
+        }
         let reads = usize::from(self.requests_retained(filter, wanted.options.retain_handling));
         if reads > quota.reads_left {
             return self.reject_beyond_limit(filter, TOO_MANY_READS);
@@ -235,6 +245,7 @@ impl Connection {
             return self.reject_beyond_limit(filter, TOO_MANY);
         }
         quota.reads_left -= reads;
+        quota.long_filter_bytes = long_filter_bytes;
         // Never refused for its QoS [MQTT-3.2.2-10].
         match wanted.options.qos.min(self.broker.config.mqtt.max_qos) {
             Qos::AtMostOnce => ReasonCode::Success,
@@ -261,37 +272,6 @@ impl Connection {
             );
         }
         self.reject_filter(filter, cause)
-    }
-
-    /// Returns whether memory and disk space allow a subscription. One that the session has
-    /// does not grow the state, and the configuration bounds those of a bridge.
-    fn has_resources_for(&mut self, filter: &TopicFilter) -> bool {
-        let kind = match &self.session_store {
-            SessionStore::Hosted(_) => SessionKind::Hosted,
-            SessionStore::Transient(_) => SessionKind::Transient,
-        };
-        let restorable = self.subscriptions.restorable;
-        let shortage = self.broker.resources.shortage(kind);
-        if let Some(resource) = shortage.filter(|_| !self.client.origin.is_bridge) {
-            let exists = match &self.session_store {
-                SessionStore::Hosted(_) => self
-                    .broker
-                    .resources
-                    .has_subscription(&self.client.client_id, filter),
-                SessionStore::Transient(session) => session.subscription(filter).is_some(),
-            };
-            let is_restored = restorable > 0 && self.broker.resources.admits_restoring(kind);
-            // Each repetition would add a read that waits for the client.
-            if self.retained.is_requested(filter) || !(exists || is_restored) {
-                resource.count_rejection(Request::Subscription);
-                return false;
-            }
-            if exists {
-                return true;
-            }
-        }
-        self.subscriptions.restorable = restorable.saturating_sub(1);
-        true
     }
 
     /// Checks a filter against the ACL rules. A partly allowed filter is granted, and denied topics

@@ -70,6 +70,8 @@ pub(super) struct Lending {
     queues: BTreeMap<Group, GroupQueue>,
     /// The queues by the filters of their groups, without `$share/NAME/`. Derived from `queues`.
     index: SubscriptionIndex<ClientId>,
+    /// The sum of `excess_bytes` over the keys of `queues`.
+    group_filter_bytes: usize,
     /// The declared groups, with their dead-letter topics.
     declared: BTreeMap<Group, Option<TopicName>>,
     connections: Connections,
@@ -316,6 +318,14 @@ impl Machine {
 }
 
 impl Lending {
+    /// Returns the part of [`Machine::long_filter_bytes`] that belongs to groups. A group and its
+    /// queue have one row each.
+    pub(super) fn long_filter_bytes(&self) -> usize {
+        self.group_filter_bytes
+            .saturating_mul(2)
+            .saturating_add(self.lender.seat_filter_bytes())
+    }
+
     /// Asserts what holds between commands.
     pub(super) fn assert_invariants(&self) {
         debug_assert!(self.touched.is_empty(), "a borrower has not reported");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use codec::{ClientId, PacketId};
-use session::group::RowError;
+use session::group::{Group, RowError};
 use session::{
     BodyRef, DeliveryParts, DeliveryRecord, Input, PartsError, Session, SessionMeta, SessionParts,
 };
@@ -65,10 +65,26 @@ struct Handshakes {
 struct Loading {
     tables: Arc<dyn Tables>,
     handshakes: BTreeMap<ClientId, Handshakes>,
+    /// The groups that the collected deliveries belong to.
+    groups: BTreeSet<Group>,
     lender: LenderRows,
 }
 
 impl Loading {
+    /// Collects a delivery. The deliveries of a group share one allocation of its filter, as they did
+    /// before the restart.
+    fn add_delivery(&mut self, client_id: ClientId, position: u64, mut delivery: DeliveryRecord) {
+        if let Some(group) = &mut delivery.share {
+            if let Some(known) = self.groups.get(group) {
+                *group = Group::clone(known);
+            } else {
+                self.groups.insert(Group::clone(group));
+            }
+        }
+        let handshakes = self.handshakes.entry(client_id).or_default();
+        handshakes.deliveries.push((position, delivery));
+    }
+
     /// Returns the IDs of the bodies of all collected deliveries, ascending.
     fn body_ids(&self) -> Vec<u64> {
         let deliveries = self.handshakes.values().flat_map(|one| &one.deliveries);
@@ -110,6 +126,7 @@ impl Machine {
         let mut loading = Loading {
             tables: Arc::clone(tables),
             handshakes: BTreeMap::new(),
+            groups: BTreeSet::new(),
             lender: LenderRows::default(),
         };
         for range in KeyRange::LOADED {
@@ -272,8 +289,7 @@ impl Machine {
                 self.apply_to_session(&client_id, input);
             }
             (StateKey::Delivery(client_id, position), StateRecord::Delivery(delivery)) => {
-                let handshakes = loading.handshakes.entry(client_id).or_default();
-                handshakes.deliveries.push((position, delivery));
+                loading.add_delivery(client_id, position, delivery);
             }
             (StateKey::Outbox(target), StateRecord::Outbox { next_number }) => {
                 self.outbox.restore_target(target, next_number);

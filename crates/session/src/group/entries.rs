@@ -303,10 +303,9 @@ impl Lender {
         if let Phase::Lent { member, number, .. } = phase
             && let Some(account) = self.accounts.get_mut(&member)
         {
-            account
-                .loans
-                .insert(number, (Group::clone(group), position));
+            account.add_loan(number, group, position);
             self.index_subscription(member, group);
+            self.index_member(member);
         }
     }
 
@@ -328,8 +327,9 @@ impl Lender {
         if let Phase::Lent { member, number, .. } = entry.phase
             && let Some(account) = self.accounts.get_mut(&member)
         {
-            account.loans.remove(&number);
+            account.remove_loan(number);
             self.index_subscription(member, group);
+            self.index_member(member);
         }
         Some(entry)
     }

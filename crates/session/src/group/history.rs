@@ -68,6 +68,9 @@ impl Lender {
         for state in self.groups.values_mut() {
             state.entries.separate_declined(&state.roster);
         }
+        for id in Vec::from_iter(self.unparking.iter().copied()) {
+            self.index_member(id);
+        }
     }
 
     /// Returns the history of a member.

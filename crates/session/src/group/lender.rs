@@ -9,6 +9,7 @@ use super::entries::Entries;
 use super::members::{Account, Roster};
 use super::protocol::{Group, Job, Loan, MemberId, Report};
 use super::rows::{GroupRow, Phase, Policy, Row, RowError, Rows};
+use crate::long_filters::excess_bytes;
 
 /// The queued jobs of all groups, which the lender's owner stores.
 pub trait Queues {
@@ -181,6 +182,8 @@ pub struct Lender {
     pub(super) has_current_rules: bool,
     pub(super) groups: BTreeMap<Group, GroupState>,
     pub(super) accounts: BTreeMap<MemberId, Account>,
+    /// The sum of [`excess_bytes`] over the seats of all members.
+    pub(super) seat_filter_bytes: usize,
     /// The groups that may have a job to lend, by [`GroupRow::due`].
     pub(super) due: BTreeMap<u64, Group>,
     /// The members that have a free window and a parked subscription.
@@ -225,6 +228,8 @@ impl Lender {
             lender.accounts.insert(id, Account::new(member));
             for group in &groups {
                 lender.index_subscription(id, group);
+                lender.seat_filter_bytes =
+                    lender.seat_filter_bytes.saturating_add(excess_bytes(group));
             }
             lender.index_member(id);
         }
@@ -240,6 +245,13 @@ impl Lender {
             lender.index_entry(&group, position, entry);
         }
         Ok(lender)
+    }
+
+    /// Returns the sum of [`excess_bytes`] over the seats of all members.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn seat_filter_bytes(&self) -> usize {
+        self.seat_filter_bytes
     }
 
     /// Applies one input. Call [`Self::lend`] afterward.

@@ -8,6 +8,11 @@ use super::history::History;
 use super::lender::{Context, Lender, Output};
 use super::protocol::{Grant, Group, MemberId, Outcome, Report, Status};
 use super::rows::{Entry, Isolation, Member, MemberSubscription, Row};
+use crate::long_filters::excess_bytes;
+
+/// A member gets no further loan once the [`excess_bytes`] of its loans' groups reach this sum, because
+/// the log and the member's session repeat the group for each loan.
+const LOAN_FILTER_BYTES_MAX: usize = 128 << 10;
 
 /// A member and its loans.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +21,8 @@ pub(super) struct Account {
     pub(super) history: History,
     /// The group and position of each, by number.
     pub(super) loans: BTreeMap<u64, (Group, u64)>,
+    /// The sum of [`excess_bytes`] over the groups in `loans`.
+    loan_filter_bytes: usize,
     /// The parked subscriptions, by [`MemberSubscription::served`].
     parked: BTreeSet<(u64, Group)>,
 }
@@ -33,11 +40,20 @@ impl Account {
             member,
             history: History::default(),
             loans: BTreeMap::new(),
+            loan_filter_bytes: 0,
         }
     }
 
-    pub(super) fn has_credit(&self) -> bool {
-        self.member.last < self.member.limit && self.member.focus == Isolation::Free
+    pub(super) fn add_loan(&mut self, number: u64, group: &Group, position: u64) {
+        self.remove_loan(number);
+        self.loans.insert(number, (Group::clone(group), position));
+        self.loan_filter_bytes = self.loan_filter_bytes.saturating_add(excess_bytes(group));
+    }
+
+    pub(super) fn remove_loan(&mut self, number: u64) {
+        if let Some((group, _)) = self.loans.remove(&number) {
+            self.loan_filter_bytes = self.loan_filter_bytes.saturating_sub(excess_bytes(&group));
+        }
     }
 }
 
@@ -208,14 +224,20 @@ impl Lender {
 
     /// Returns whether a member may borrow now.
     pub(super) fn has_credit(&self, id: MemberId) -> bool {
-        self.accounts.get(&id).is_some_and(Account::has_credit)
+        let Some(account) = self.accounts.get(&id) else {
+            return false;
+        };
+        if self.has_current_rules && account.loan_filter_bytes >= LOAN_FILTER_BYTES_MAX {
+            return false;
+        }
+        account.member.last < account.member.limit && account.member.focus == Isolation::Free
     }
 
     /// Brings `unparking` up to date with a member.
     pub(super) fn index_member(&mut self, id: MemberId) {
         if let Some(account) = self.accounts.get(&id)
-            && account.has_credit()
             && !account.parked.is_empty()
+            && self.has_credit(id)
         {
             self.unparking.insert(id);
         } else {
@@ -260,7 +282,11 @@ impl Lender {
         if let Some(subscription) = before.filter(|it| it.is_parked) {
             parked.remove(&(subscription.served, Group::clone(group)));
         }
+        if before.is_some() {
+            self.seat_filter_bytes = self.seat_filter_bytes.saturating_sub(excess_bytes(group));
+        }
         if let Some(subscription) = change(before) {
+            self.seat_filter_bytes = self.seat_filter_bytes.saturating_add(excess_bytes(group));
             member.seats.insert(Group::clone(group), subscription);
             if subscription.is_parked {
                 parked.insert((subscription.served, Group::clone(group)));

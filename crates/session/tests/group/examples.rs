@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use codec::Qos;
 use session::group::{Death, Input, Loss, Policy, Status};
 
-use super::world::{Fate, KEEP, Spec, World, group};
+use super::world::{Fate, KEEP, LONG_GROUP, Spec, World, group};
 
 /// Returns a kept group 0 with this many members, each with this window.
 pub(crate) fn declared(members: usize, window: u16, deliveries_max: u32) -> World {
@@ -54,6 +54,26 @@ fn idle_members_take_turns_and_a_hung_one_keeps_only_its_window() {
     publish(&mut world, 105, plain);
     world.drain_by(&[1, 2]);
     assert_eq!((counts(&world), world.unfinished()), (vec![15, 60, 60], 5));
+}
+
+#[test]
+fn a_long_filter_limits_the_loans_of_a_member_from_version_9() {
+    let mut world = World::at_version_8(1);
+    world.set_window(0, 5);
+    world.subscribe(0, LONG_GROUP, Qos::AtLeastOnce, false);
+    world.carry_all();
+    (0..20).for_each(|_| world.publish(LONG_GROUP, Spec::default()));
+    world.carry_all();
+    assert_eq!(world.workers[0].in_flight.len(), 5);
+
+    world.upgrade();
+    for expected in [4, 3, 3, 3] {
+        world.acknowledge(0, 0);
+        world.carry_all();
+        assert_eq!(world.workers[0].in_flight.len(), expected);
+    }
+    world.drain();
+    assert_eq!((counts(&world), world.unfinished()), (vec![20], 0));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use session::group::{
     Death, Entry, Group, Loan, Loss, MemberId, Output, Phase, Queues, Row, Status,
 };
 
-use super::{Fate, World};
+use super::{Fate, LONG_GROUP, LONG_LOANS_MAX, World, group};
 
 /// How long a suspect job counts toward its member's limit.
 const COUNTED_FOR: Duration = Duration::from_secs(10);
@@ -82,8 +82,12 @@ impl World {
 
     /// Checks that no worker with a free window may take a job without a key, or leaves one in a queue.
     pub(super) fn check_idle(&self) {
+        let long_group = group(LONG_GROUP);
         for (number, worker) in self.workers.iter().enumerate() {
+            let jobs = worker.in_flight.values();
+            let long_jobs = jobs.filter(|it| self.lender.entry(&long_group, it.body.id).is_some());
             let is_free = self.status(number) == Some(Status::Connected)
+                && long_jobs.count() < LONG_LOANS_MAX
                 && worker.in_flight.len() < worker.window.into()
                 && (self.has_current_rules || worker.in_flight.is_empty());
             let Some((id, _)) = worker.session.as_ref().filter(|_| is_free) else {

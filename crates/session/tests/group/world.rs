@@ -18,8 +18,13 @@ use session::internal::{Declines, History};
 /// How long after a change of its rights a worker asks for declined jobs to be kept.
 pub(crate) const KEEP: Duration = Duration::from_secs(8);
 
+/// The group whose filter is so long that a member may have only [`LONG_LOANS_MAX`] of its jobs.
+pub(crate) const LONG_GROUP: usize = 2;
+const LONG_LOANS_MAX: usize = 3;
+
 pub(crate) fn group(number: usize) -> Group {
-    Arc::new(TopicFilter::try_from(format!("$share/{number}/t").as_str()).unwrap())
+    let topic = "t".repeat(if number == LONG_GROUP { 44_000 } else { 1 });
+    Arc::new(TopicFilter::try_from(format!("$share/{number}/{topic}").as_str()).unwrap())
 }
 
 /// A job to publish.

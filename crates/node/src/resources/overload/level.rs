@@ -12,6 +12,9 @@ const EXHAUSTED_PERCENT: u64 = 92;
 /// Subscriptions may be restored up to this usage, however low `limits.memory_high` is. Even an idle
 /// node is at [`Level::Critical`] under a very low limit, and its clients could never subscribe again.
 const RESTORING_BYTES_MIN: u64 = 96 << 20;
+/// Stored long filters may take this fraction of `limits.memory_high`. Saving all of them at once takes
+/// about five times their size, which must fit between `memory_high` and the available memory.
+const LONG_FILTERS_DIVISOR: u64 = 32;
 
 /// How short memory is. Each level also rejects what the lower ones reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +79,11 @@ impl Thresholds {
     /// Returns whether `charged` is close enough to the limit to need exact and frequent samples.
     pub(super) fn is_near(self, charged: u64) -> bool {
         charged >= self.high - self.high / 4
+    }
+
+    /// Returns whether the shards may store this many bytes of long filters.
+    pub(super) fn admits_long_filters(self, bytes: u64) -> bool {
+        bytes <= self.high / LONG_FILTERS_DIVISOR
     }
 
     /// Returns the level that follows `previous` at this usage.
@@ -143,6 +151,14 @@ mod tests {
         assert!(Critical.admits_restoring(RESTORING_BYTES_MIN - 1));
         assert!(!Critical.admits_restoring(RESTORING_BYTES_MIN));
         assert!(!Exhausted.admits_restoring(0));
+    }
+
+    #[test]
+    fn long_filters_have_a_share_of_memory_high() {
+        let thresholds = Thresholds::new(Some(3_200), Some(10_000));
+        assert!(thresholds.admits_long_filters(100));
+        assert!(!thresholds.admits_long_filters(101));
+        assert!(Thresholds::new(None, None).admits_long_filters(1 << 40));
     }
 
     #[test]
