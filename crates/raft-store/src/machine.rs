@@ -200,6 +200,8 @@ pub struct Machine {
     wills: Wills,
     /// The sum of `excess_bytes` over the subscriptions of all sessions.
     subscription_filter_bytes: usize,
+    /// The long group names in the rows of the loans and passes that have changed since the last save.
+    unsaved_name_bytes: usize,
     retained: RetainedMessages,
     reads: BTreeMap<ClientId, RetainedRead>,
     /// Expiry times of disconnected sessions. Derived from `sessions`.
@@ -303,6 +305,7 @@ impl Machine {
             outbox: Outbox::default(),
             wills: Wills::default(),
             subscription_filter_bytes: 0,
+            unsaved_name_bytes: 0,
             retained: RetainedMessages::default(),
             reads: BTreeMap::new(),
             deadlines: BTreeSet::new(),

@@ -220,7 +220,9 @@ impl Machine {
                 let body = self.bodies.read_reference(fan_out.body)?;
                 self.fan_outs.insert(number, fan_out, body);
             }
-            (StateKey::Pass(publisher), StateRecord::Pass(pass)) => {
+            (StateKey::Pass(publisher), StateRecord::Pass(mut pass)) => {
+                // Many passes can have stopped at one group with a long name.
+                pass.after = self.stored_client_id(&pass.after);
                 if !self.fan_outs.set_pass(&publisher, Some(pass)) {
                     return Err(StateError::Missing("a message of a pass"));
                 }

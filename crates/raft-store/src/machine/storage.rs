@@ -68,6 +68,7 @@ impl Machine {
             }
         }
         self.retained.mark_saved(self.next_version);
+        self.unsaved_name_bytes = 0;
         let lending = Vec::from_iter(
             self.take_lending_changes()
                 .into_iter()
@@ -91,9 +92,15 @@ impl Machine {
         let rows = rows.saturating_add(self.lending_changes_len());
         let rows = u64::try_from(rows).unwrap_or(u64::MAX);
         rows.saturating_mul(ROW_BYTES)
+            .saturating_add(u64::try_from(self.unsaved_name_bytes).unwrap_or(u64::MAX))
             .saturating_add(self.segments.unsaved_bytes())
             .saturating_add(self.bodies.unsaved_overhead_bytes())
             .saturating_add(self.retained.unsaved_overhead_bytes())
+    }
+
+    /// Counts a name that a changed row repeats toward the next save.
+    pub(super) fn count_unsaved_name(&mut self, bytes: usize) {
+        self.unsaved_name_bytes = self.unsaved_name_bytes.saturating_add(bytes);
     }
 
     /// Evicts saved rows until about `cache_bytes` remain. `tables` must contain everything that

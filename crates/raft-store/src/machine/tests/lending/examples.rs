@@ -419,8 +419,11 @@ fn a_step_queues_a_job_in_fewer_groups_if_their_names_are_long() {
     }
     world.try_publish(Qos::AtLeastOnce, false, 0);
     assert_eq!(world.backlog(), 0);
+    world.shards[0].0.save(0);
     world.apply(0, &Command::Step);
     assert!((1..=4).contains(&world.backlog()));
+    // The row of the unfinished pass has the name of its last group.
+    assert!(world.shards[0].0.machine.unsaved_bytes() > 30_000);
     world.shards[0].1.restart();
     world.run_leaders();
     assert_eq!(world.backlog(), 10);
