@@ -121,7 +121,7 @@ pub(super) fn of_subscribe(codes: &[ReasonCode]) -> String {
         (
             ReasonCode::QuotaExceeded,
             "the session has reached its subscription limit (mqtt.subscriptions_max), too many \
-             subscriptions await their retained messages, the cluster stores too many long filters, \
+             subscriptions await their retained messages, the cluster has too many long filters, \
              or this node is low on memory or disk space",
         ),
     ];

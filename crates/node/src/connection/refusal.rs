@@ -34,7 +34,7 @@ pub(super) const NO_RESOURCES: Row = Row {
 pub(super) const LONG_FILTERS: Row = Row {
     label: "long_filters",
     reason_code: ReasonCode::QuotaExceeded,
-    text: "the cluster stores as many long filters as limits.memory_high allows",
+    text: "the cluster has as many long filters as limits.memory_high allows",
 };
 pub(super) const TOO_MANY: Row = Row {
     label: "subscriptions_max",

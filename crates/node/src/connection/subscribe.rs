@@ -50,7 +50,7 @@ struct SubscriptionQuota {
     is_scarce: bool,
     /// How many more filters may wait for their retained messages.
     reads_left: usize,
-    /// The `excess_bytes` of the accepted filters that the shards have yet to store.
+    /// The `excess_bytes` of the filters in this packet that are accepted so far.
     long_filter_bytes: usize,
 }
 

@@ -13,6 +13,7 @@ use raft_store::{
     Command, ConnectionId, Dialer, Epoch, Forwarder, Holder, Incarnation, MemberTable, NodeId,
     Proposer, ProposerId, ShardId,
 };
+use session::internal::excess_bytes;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -71,6 +72,8 @@ pub(crate) struct LocalIncarnation {
 struct Announcer {
     number: u64,
     filters: Announcements,
+    /// The sum of [`excess_bytes`] over `filters`.
+    long_filter_bytes: usize,
 }
 
 impl LocalIncarnation {
@@ -275,6 +278,11 @@ impl LocalIncarnation {
         let count = announcer.filters.entry(filter.detached()).or_insert(0);
         *count = count.saturating_add(1);
         let count = *count;
+        if count == 1 {
+            announcer.long_filter_bytes = announcer
+                .long_filter_bytes
+                .saturating_add(excess_bytes(filter));
+        }
         if count == 1 || filter.is_shared() {
             self.send_announcement(&mut announcer, filter, count);
         }
@@ -287,6 +295,12 @@ impl LocalIncarnation {
         self.announcer.lock().number
     }
 
+    /// Returns the [`excess_bytes`] of the announced filters. A peer that starts gets all of them in one
+    /// item.
+    pub(crate) fn long_filter_bytes(&self) -> usize {
+        self.announcer.lock().long_filter_bytes
+    }
+
     /// Removes a transient session's filter.
     pub(crate) fn retract(&self, filter: &TopicFilter) {
         let mut announcer = self.announcer.lock();
@@ -297,6 +311,9 @@ impl LocalIncarnation {
         let count = *count;
         if count == 0 {
             announcer.filters.remove(filter);
+            announcer.long_filter_bytes = announcer
+                .long_filter_bytes
+                .saturating_sub(excess_bytes(filter));
         }
         if count == 0 || filter.is_shared() {
             self.send_announcement(&mut announcer, filter, count);

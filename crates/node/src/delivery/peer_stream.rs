@@ -404,8 +404,22 @@ impl Link {
     }
 }
 
+/// Returns the size of the names that an item has beside its message.
+fn name_bytes(kind: &ItemKind) -> usize {
+    match kind {
+        ItemKind::Publish(publish) => publish.client_id.len(),
+        ItemKind::Shared(shared) => shared.client_id.len().saturating_add(shared.filter.len()),
+        ItemKind::Fence(fence) => fence.client_id.len(),
+        // These have no message, so their senders specify their whole size.
+        ItemKind::Announcement(_)
+        | ItemKind::ReceiptRequest(_)
+        | ItemKind::Snapshot(_)
+        | ItemKind::SharedOutcome(_) => 0,
+    }
+}
+
 fn push(queue: &mut Queue, kind: ItemKind, bytes: usize, waiter: Option<LiveWaiter>) {
-    let bytes = bytes.max(ITEM_BYTES_MIN);
+    let bytes = bytes.saturating_add(name_bytes(&kind)).max(ITEM_BYTES_MIN);
     queue.last_sequence = queue.last_sequence.saturating_add(1);
     queue.bytes = queue.bytes.saturating_add(bytes);
     let item = LiveItem {
@@ -432,7 +446,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::base::proto::AnnouncementSnapshot;
+    use crate::base::proto::{AnnouncementSnapshot, LiveShared};
 
     fn item() -> ItemKind {
         ItemKind::Snapshot(AnnouncementSnapshot::default())
@@ -453,6 +467,22 @@ mod tests {
         assert!(link.received(later).now_or_never().is_none());
         link.end(Incarnation(7));
         assert!(link.received(later).now_or_never().is_some());
+    }
+
+    #[test]
+    fn the_filter_of_a_shared_message_counts_toward_the_limit() {
+        const FILTER_BYTES: usize = 60_000;
+        let link = Link::new(NodeId(2));
+        link.restart(Incarnation(7), Vec::new);
+        for _ in 0..Threshold::PeerQueueBytes.get().div_ceil(FILTER_BYTES) {
+            assert!(!link.is_full());
+            let shared = LiveShared {
+                filter: "x".repeat(FILTER_BYTES),
+                ..LiveShared::default()
+            };
+            link.send(ItemKind::Shared(shared), 1, None);
+        }
+        assert!(link.is_full());
     }
 
     #[test]

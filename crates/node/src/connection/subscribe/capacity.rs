@@ -44,18 +44,12 @@ impl Connection {
         }
     }
 
-    /// Returns the [`excess_bytes`] that a client's subscription would add to the shards. They store
-    /// the filters of hosted sessions and of groups.
+    /// Returns the [`excess_bytes`] that a subscription adds. The configuration bounds those of a bridge.
     pub(super) fn added_filter_bytes(&self, filter: &TopicFilter) -> usize {
         let excess = excess_bytes(filter);
-        if excess == 0 || self.client.origin.is_bridge {
+        if excess == 0 || self.client.origin.is_bridge || self.is_subscribed(filter) {
             return 0;
         }
-        let is_stored = filter.is_shared() || matches!(self.session_store, SessionStore::Hosted(_));
-        if is_stored && !self.is_subscribed(filter) {
-            excess
-        } else {
-            0
-        }
+        excess
     }
 }

@@ -170,7 +170,7 @@ impl Resources {
         (kind == SessionKind::Hosted && self.disk.is_short()).then_some(Resource::Disk)
     }
 
-    /// Returns whether the shards may store further filters with these `excess_bytes`. The memory in
+    /// Returns whether there is capacity for further filters with these `excess_bytes`. The memory in
     /// use cannot decide that, because a long filter costs most when its session resumes or ends.
     pub(crate) fn admits_long_filters(&self, added_bytes: usize) -> bool {
         if added_bytes == 0 {
@@ -178,7 +178,10 @@ impl Resources {
         }
         let shards = self.cluster.shards.iter();
         let stored = shards.map(|shard| shard.with_machine(Machine::long_filter_bytes));
-        let bytes = stored.fold(added_bytes, usize::saturating_add);
+        let announced = self.cluster.serving().map(|it| it.long_filter_bytes());
+        let bytes = stored
+            .chain(announced)
+            .fold(added_bytes, usize::saturating_add);
         let thresholds = *self.overload.thresholds.lock();
         thresholds.admits_long_filters(u64::try_from(bytes).unwrap_or(u64::MAX))
     }

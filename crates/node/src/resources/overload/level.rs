@@ -12,7 +12,7 @@ const EXHAUSTED_PERCENT: u64 = 92;
 /// Subscriptions may be restored up to this usage, however low `limits.memory_high` is. Even an idle
 /// node is at [`Level::Critical`] under a very low limit, and its clients could never subscribe again.
 const RESTORING_BYTES_MIN: u64 = 96 << 20;
-/// Stored long filters may take this fraction of `limits.memory_high`. Saving all of them at once takes
+/// Long filters may take this fraction of `limits.memory_high`. Saving all of them at once takes
 /// about five times their size, which must fit between `memory_high` and the available memory.
 const LONG_FILTERS_DIVISOR: u64 = 32;
 
@@ -81,7 +81,7 @@ impl Thresholds {
         charged >= self.high - self.high / 4
     }
 
-    /// Returns whether the shards may store this many bytes of long filters.
+    /// Returns whether long filters may take this many bytes.
     pub(super) fn admits_long_filters(self, bytes: u64) -> bool {
         bytes <= self.high / LONG_FILTERS_DIVISOR
     }
