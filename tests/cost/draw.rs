@@ -79,8 +79,12 @@ pub(crate) fn workload(seed: u64) -> Workload {
         _ => {}
     }
     let sizes = dimensions.iter().map(|it| (*it, maximum(*it, random)));
-    let sizes = BTreeMap::from_iter(sizes);
+    let mut sizes = BTreeMap::from_iter(sizes);
     let mut style = style(random);
+    // The jobs of a group meet its name.
+    if style.is_shared && sizes.contains_key(&D::Messages) {
+        sizes.insert(D::GroupNameLength, maximum(D::GroupNameLength, random));
+    }
     style.is_shared |= sizes.contains_key(&D::GroupNameLength);
     let mut workload = Workload { sizes, style };
     shrink(&mut workload, random);
@@ -200,7 +204,7 @@ mod tests {
             let drawn = workload(seed);
             assert!(excess(&drawn) == 0.0, "seed {seed}: {drawn}");
             assert!(drawn.sizes.values().all(|size| *size >= FACTOR), "{drawn}");
-            assert!((2..=3).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
+            assert!((2..=4).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
         }
     }
 

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use testkit::{Cluster, let_pass};
+use testkit::{Cluster, let_pass, wait_until};
 
 use crate::bystander::Bystander;
 use crate::connection::Traffic;
@@ -23,6 +23,23 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const QUIET_INTERVAL: Duration = Duration::from_millis(250);
 /// A step is abandoned after this many quiet intervals: a node may pause a client indefinitely.
 const STALLED_AFTER_INTERVALS: u32 = 20;
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Kills the node and starts it again. Returns its peak memory until it is ready, or `None` if it exits.
+/// A node replays its log without the checks that admitted the requests.
+pub(crate) async fn peak_of_restart(cluster: &mut Cluster) -> Option<f64> {
+    cluster.kill(1);
+    cluster.restart(1);
+    let usage = Usage {
+        process_id: cluster.process_id(1),
+    };
+    usage.limit_memory(ALLOCATED_BYTES_MAX);
+    wait_until("the node restarts", RESTART_TIMEOUT, async || {
+        usage.peak_memory_bytes().is_none() || cluster.is_ready(1).await
+    })
+    .await;
+    usage.peak_memory_bytes()
+}
 
 pub(crate) struct Meter<'a> {
     cluster: &'a Cluster,
@@ -110,6 +127,11 @@ impl<'a> Meter<'a> {
             () = watchdog => {}
         }
         (sample(), self.steps.take())
+    }
+
+    /// Ends the measurement, and returns the absolute values of the fresh node.
+    pub(crate) fn into_fresh(self) -> Cost {
+        self.fresh
     }
 
     pub(crate) fn record_metrics(&self, bytes: usize) {

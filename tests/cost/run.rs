@@ -1,6 +1,7 @@
 //! The one general workload, on a fresh node. Only its sizes and its style vary.
 
 use std::cell::RefCell;
+use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -9,10 +10,10 @@ use futures::stream::FuturesUnordered;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass};
 
 use crate::connection::Connection;
-use crate::meter::Meter;
+use crate::meter::{Meter, peak_of_restart};
 use crate::operator::Operator;
 use crate::packets;
-use crate::verdict::Run;
+use crate::verdict::{MIB, Run};
 use crate::workload::{Behavior, Dimension as D, Workload};
 
 const CONCURRENT_CONNECTS: usize = 32;
@@ -30,7 +31,7 @@ pub(crate) struct Outcome {
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(workload: &Workload, slowdown: u32, cpu_budget: Duration) -> Outcome {
-    let cluster = Cluster::start("cost", options()).await;
+    let mut cluster = Cluster::start("cost", options()).await;
     let meter = Meter::start(&cluster);
     let operator = Operator {
         address: cluster.admin(1),
@@ -44,17 +45,30 @@ pub(crate) async fn run(workload: &Workload, slowdown: u32, cpu_budget: Duration
         credentials: operator.add_login().await,
     };
     let played = Box::pin(play(&clients, &operator));
-    let (run, mut steps) = meter
+    let (mut run, mut steps) = meter
         .measure(played, workload.input(), slowdown, cpu_budget)
         .await;
+    let deliveries = meter.traffic.deliveries.get();
+    let rejections = meter.traffic.rejections.get();
+    let fresh_bytes = meter.into_fresh().memory_bytes;
+    if !run.cost.has_exited {
+        match peak_of_restart(&mut cluster).await {
+            Some(peak_bytes) => {
+                let bytes = peak_bytes - fresh_bytes;
+                run.cost.memory_bytes = run.cost.memory_bytes.max(bytes);
+                writeln!(steps, "    restart    memory {:.0} MiB", bytes / MIB).unwrap();
+            }
+            None => run.cost.has_exited = true,
+        }
+    }
     if run.cost.has_exited {
         steps.push_str(&cluster.node_log(1));
     }
     Outcome {
         run,
         steps,
-        deliveries: meter.traffic.deliveries.get(),
-        rejections: meter.traffic.rejections.get(),
+        deliveries,
+        rejections,
     }
 }
 

@@ -8,6 +8,7 @@ mod charges;
 mod fan_out;
 mod limits;
 mod long_client_ids;
+mod long_filters;
 mod memory;
 mod open_files;
 mod overload;
