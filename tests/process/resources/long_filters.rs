@@ -8,7 +8,7 @@ use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
 
 use crate::harness::access::call;
 use crate::harness::bulk::{self, Bulk};
-use crate::harness::scene::{options, publisher};
+use crate::harness::scene::{all_of, options, publisher};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const NAME_BYTES: usize = 60_000;
@@ -138,11 +138,13 @@ async fn the_unacknowledged_jobs_of_groups_with_long_names_fit_the_memory() {
     cluster.terminate_and_wait(1).await;
     cluster.restart_all().await;
 
-    for number in 0..WORKERS {
-        let mut worker = Bulk::connect(cluster.mqtt(1), &session(number)).await;
+    let address = cluster.mqtt(1);
+    all_of((0..WORKERS).map(|number| async move {
+        let mut worker = Bulk::connect(address, &session(number)).await;
         for id in 1..=JOBS {
             assert_eq!(worker.take().await.unwrap().payload, id.to_string());
         }
-    }
+    }))
+    .await;
     assert_fits(&cluster);
 }

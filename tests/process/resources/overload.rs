@@ -268,7 +268,7 @@ async fn what_does_not_grow_the_state_is_admitted() {
 
 #[tokio::test]
 async fn clean_start_cannot_replace_cheap_subscriptions_with_costly_ones_without_bound() {
-    const FILTERS: usize = 2_000;
+    const FILTERS: usize = 10_000;
     let name = "clean_start_cannot_replace_cheap_subscriptions_with_costly_ones_without_bound";
     let mut cluster = Cluster::start(name, single_node()).await;
     let mut client = connect(&cluster, &consumer(V5)).await;
@@ -286,7 +286,8 @@ async fn clean_start_cannot_replace_cheap_subscriptions_with_costly_ones_without
     MEMORY.start(&mut cluster, 1).await;
 
     let mut cleaned = connect(&cluster, &consumer(V5).clean_start(true)).await;
-    let costly = |number: usize| format!("$share/g/{number}{}", "x".repeat(60_000));
+    // A longer filter would be rejected by the limit on long filters.
+    let costly = |number: usize| format!("$share/g/{number:x<247}");
     let mut granted = 0;
     while subscribe(&mut cleaned, &costly(granted)).await == ReasonCode::GrantedQos1 {
         granted += 1;
