@@ -91,7 +91,7 @@ pub use machine::{
     Outline, PendingWork, PresenceEvent, QueueExtent, ReadError, RetainedLookup, RetainedPage,
     SINK_PREFIX, SINK_TOKEN_PREFIX, SessionTally, SessionView, SharedItem, SinkQueue, StateError,
     StoredSession, SubscriberView, Tables, VisitRow, WillOrigin, group_of_queue, group_queue_id,
-    is_group_queue,
+    is_group_queue, shared_item_bytes,
 };
 pub use model::batch::{Batch, ProposerId};
 pub use model::command::{

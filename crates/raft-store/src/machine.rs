@@ -128,6 +128,7 @@ pub use lending::{DeadJob, LentGroup, LentMember, MemberWithLoans};
 pub use load::StateError;
 pub use members::LaterReplica;
 pub use order::OutboxMarks;
+pub use outbox::shared_item_bytes;
 pub use presence::PresenceEvent;
 pub use queries::{DueSession, QueueExtent};
 pub use retained_store::{RetainedLookup, RetainedPage};

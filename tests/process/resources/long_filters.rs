@@ -1,13 +1,14 @@
 //! Long filters, whose copies in the rows of subscriptions, groups and loans must fit the memory of a node,
 //! also when it restarts.
 
-use codec::{Packet, ProtocolVersion, ReasonCode};
+use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use serde_json::json;
 use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
 
 use crate::harness::access::call;
 use crate::harness::bulk::{self, Bulk};
+use crate::harness::exchange::Sent;
 use crate::harness::scene::{all_of, options, publisher};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
@@ -146,5 +147,31 @@ async fn the_unacknowledged_jobs_of_groups_with_long_names_fit_the_memory() {
         }
     }))
     .await;
+    assert_fits(&cluster);
+}
+
+#[tokio::test]
+async fn wills_at_qos_0_that_are_due_together_reach_many_groups_within_the_memory() {
+    const GROUPS: usize = 40;
+    const DEVICES: usize = 200;
+    let name = "wills_at_qos_0_that_are_due_together_reach_many_groups_within_the_memory";
+    let cluster = start(name).await;
+    let transient = ConnectOptions::transient("worker", V5);
+    let mut worker = Bulk::connect(cluster.mqtt(1), &transient).await;
+    for number in 0..GROUPS {
+        assert!(is_granted(&mut worker, group(number)).await);
+    }
+    let mut devices = Vec::new();
+    for number in 0..DEVICES {
+        let options = ConnectOptions {
+            will: Some(Sent::new("jobs", "gone", Qos::AtMostOnce).will(0)),
+            ..ConnectOptions::transient(format!("device-{number}"), V5)
+        };
+        devices.push(Bulk::connect(cluster.mqtt(1), &options).await);
+    }
+    drop(devices);
+    for _ in 0..GROUPS * DEVICES {
+        assert_eq!(worker.take().await.unwrap().payload, "gone");
+    }
     assert_fits(&cluster);
 }

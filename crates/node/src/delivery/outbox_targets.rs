@@ -1,7 +1,8 @@
 //! Converts the routes of a message to the targets of an outbox.
 
 use codec::{Qos, TopicFilter};
-use raft_store::{Incarnation, NodeId, OutboxTarget};
+use raft_store::model::command::Targets;
+use raft_store::{Incarnation, NodeId, OutboxTarget, shared_item_bytes};
 
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
@@ -15,6 +16,12 @@ pub(crate) fn incarnations(
         .iter()
         .filter_map(|node| Some((*node, local.incarnation_of(*node)?)))
         .collect()
+}
+
+/// Returns the memory that a command adds to the outbox for the groups among its targets.
+pub(crate) fn shared_bytes(targets: &Targets) -> usize {
+    let filters = targets.shared.iter().map(|(filter, _)| filter);
+    filters.map(shared_item_bytes).sum()
 }
 
 /// Returns the outbox target for each matching shared subscription.

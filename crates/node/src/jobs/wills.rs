@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use codec::{Qos, Timestamp};
 use raft_store::model::command;
-use raft_store::{Command, DueWill, Epoch, Response, ShardId};
+use raft_store::{Command, DueWill, Epoch, Machine, Response, Shard, ShardId};
 use tokio::time::{sleep, timeout_at};
 
 use crate::access::will_author::{self, WillDenied};
 use crate::base::ticks;
 use crate::cluster::{Cluster, presence};
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::outbox_targets::{incarnations, shared_targets};
+use crate::delivery::outbox_targets::{incarnations, shared_bytes, shared_targets};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::GroupTarget;
 use crate::jobs::Jobs;
@@ -32,8 +32,11 @@ use crate::resources::overload;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of wills in one batch.
 const BATCH_MAX: usize = 256;
-/// A batch ends when its wills have this size. Their commands are small, but each copies its will.
+/// A batch ends when its wills have this size, because each command copies its will. It also ends when
+/// their items for groups do: a QoS 0 will adds one to the outbox for each group that it matches.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
+/// No batch starts while the nodes have yet to claim this much of those items.
+const UNCLAIMED_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 
 /// How a will is retained.
 #[derive(Clone, Copy)]
@@ -72,19 +75,17 @@ pub(crate) async fn publish_due(jobs: Arc<Jobs>, shard: ShardId) {
     loop {
         changes.mark_unchanged();
         // After a full batch, continue immediately: more wills may be due.
-        if !publish_batch(&jobs, shard).await {
+        if !publish_batch(&jobs, shard, replica).await {
             drop(timeout_at(ticks::next(POLL_INTERVAL), changes.changed()).await);
         }
     }
 }
 
 /// Publishes one batch. Returns whether more wills may be due immediately.
-async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
+async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
     let cluster = &jobs.cluster;
-    let Some(replica) = cluster.shards.shard(shard) else {
-        return false;
-    };
-    if !replica.is_leader() || cluster.serving().is_none() {
+    let is_congested = || replica.with_machine(Machine::unclaimed_bytes) >= UNCLAIMED_BYTES_MAX;
+    if !replica.is_leader() || cluster.serving().is_none() || is_congested() {
         return false;
     }
     let now = replica.leader_time();
@@ -119,7 +120,11 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
     let mut losses: Vec<_> = (denied.iter().enumerate())
         .map(|(at, (will, reason))| (at, will, Some(reason)))
         .collect();
+    let mut item_bytes = 0_usize;
     for will in &due {
+        if item_bytes >= BATCH_BYTES_MAX {
+            break;
+        }
         let retention = match stored.get(&will.epoch) {
             None if is_stored(cluster, will) => continue,
             None => Retention::None,
@@ -133,6 +138,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
         }
         let mut publish = publish_will(cluster, &local, will, routes, now);
         retention.apply_to(&mut publish, skips_queues);
+        item_bytes = item_bytes.saturating_add(shared_bytes(&publish.targets));
         commands.push(Command::PublishWill(publish));
     }
     match cluster.propose_idempotent(shard, &commands).await {
@@ -140,13 +146,9 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId) -> bool {
             let claimed = Response::Claimed { claimed: true };
             losses.retain(|(at, ..)| responses.get(*at) == Some(&claimed));
             for (_, will, denial) in losses {
-                if let Some(reason) = denial {
-                    let client_id = will.client_id.as_str();
-                    tracing::info!(client_id, %reason, "will discarded");
-                }
-                record_loss(will, denial.map_or(LossCause::Disk, |_| LossCause::Acl));
+                record_unsent(will, denial);
             }
-            is_full && commands.len() == count
+            item_bytes >= BATCH_BYTES_MAX || (is_full && commands.len() == count)
         }
         Err(error) => {
             tracing::debug!(%shard, %error, "failed to publish wills; retrying");
@@ -195,6 +197,15 @@ fn authorize(jobs: &Jobs, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, Wil
         }
     }
     (allowed, denied)
+}
+
+/// Records a will that was denied, or otherwise lost its queues to an exhausted disk.
+fn record_unsent(will: &DueWill, denial: Option<&WillDenied>) {
+    if let Some(reason) = denial {
+        let client_id = will.client_id.as_str();
+        tracing::info!(client_id, %reason, "will discarded");
+    }
+    record_loss(will, denial.map_or(LossCause::Disk, |_| LossCause::Acl));
 }
 
 fn record_loss(will: &DueWill, reason: LossCause) {

@@ -15,6 +15,15 @@ use super::Machine;
 use crate::model::command::{Logging, OutboxProgress, OutboxTarget};
 use crate::model::ids::{Incarnation, NodeId, ShardId};
 
+/// The memory of an item for a group beyond its filter, in the outbox and while a node claims it.
+const SHARED_ITEM_BYTES: usize = 512;
+
+/// Returns the memory that a message takes for one group until a node has claimed it.
+#[must_use]
+pub fn shared_item_bytes(filter: &TopicFilter) -> usize {
+    SHARED_ITEM_BYTES.saturating_add(filter.as_str().len())
+}
+
 /// The outbox queues of all targets.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outbox {
@@ -22,6 +31,8 @@ pub(super) struct Outbox {
     bytes: u64,
     /// The part of `bytes` that waits for the members of shared subscriptions.
     member_bytes: u64,
+    /// The sum of [`shared_item_bytes`] over the items that nodes have yet to claim.
+    unclaimed_bytes: usize,
     /// Number of items added for shards since this replica was loaded.
     pushes: u64,
 }
@@ -53,6 +64,14 @@ pub(super) struct Item {
 }
 
 impl Item {
+    /// Returns its [`shared_item_bytes`] if `target` is a node that must claim it, and otherwise 0.
+    fn unclaimed_bytes(&self, target: OutboxTarget) -> usize {
+        match (&self.share, target) {
+            (Some(filter), OutboxTarget::Node(..)) => shared_item_bytes(filter),
+            _ => 0,
+        }
+    }
+
     /// Returns its size if it leaves `target` only at the pace of a group's members, and otherwise 0.
     fn member_bytes(&self, target: OutboxTarget) -> u64 {
         match target {
@@ -85,6 +104,13 @@ impl Machine {
     #[must_use]
     pub fn outbox_transit_bytes(&self) -> u64 {
         self.outbox.bytes.saturating_sub(self.outbox.member_bytes)
+    }
+
+    /// Returns the [`shared_item_bytes`] of the items that nodes have yet to claim. A node claims an item
+    /// whatever its clients do, and the end of its incarnation removes the rest.
+    #[must_use]
+    pub fn unclaimed_bytes(&self) -> usize {
+        self.outbox.unclaimed_bytes
     }
 
     /// Returns each shard for which this outbox has had items, with the number of its newest item.
@@ -179,6 +205,9 @@ impl Outbox {
     fn add_bytes(&mut self, target: OutboxTarget, item: &Item) {
         self.bytes = self.bytes.saturating_add(item.body.size_bytes.into());
         self.member_bytes = self.member_bytes.saturating_add(item.member_bytes(target));
+        self.unclaimed_bytes = self
+            .unclaimed_bytes
+            .saturating_add(item.unclaimed_bytes(target));
     }
 
     fn forget_bytes<'a>(
@@ -189,6 +218,9 @@ impl Outbox {
         for item in items {
             self.bytes = self.bytes.saturating_sub(item.body.size_bytes.into());
             self.member_bytes = self.member_bytes.saturating_sub(item.member_bytes(target));
+            self.unclaimed_bytes = self
+                .unclaimed_bytes
+                .saturating_sub(item.unclaimed_bytes(target));
         }
         debug_assert!(self.member_bytes <= self.bytes);
         debug_assert!(

@@ -176,7 +176,9 @@ fn dead_letter_commands(
             nodes: outbox_targets::incarnations(local, &routes.nodes),
             shared: outbox_targets::shared_targets(local, routes.shared, message.qos),
         };
-        bytes = bytes.saturating_add(message.memory_bytes());
+        bytes = bytes
+            .saturating_add(message.memory_bytes())
+            .saturating_add(outbox_targets::shared_bytes(&targets));
         commands.push(
             GroupCommand::DeadLetter {
                 group: dead.group,
