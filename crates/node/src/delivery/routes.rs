@@ -165,6 +165,12 @@ impl RouteMap {
         routes
     }
 
+    /// Returns the memory that a message would take in an outbox for the groups that it matches.
+    pub(crate) fn shared_item_bytes(&self, message: &Message) -> usize {
+        let tables = self.tables.read();
+        tables.shared.item_bytes(&message.topic, message.qos)
+    }
+
     /// Picks a target that is not in `tried` for a shared subscription message.
     pub(crate) fn pick_group_target(
         &self,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use codec::{Qos, TopicFilter, TopicName};
-use raft_store::{NodeId, RouteTarget, ShardId, every_group};
+use raft_store::{NodeId, RouteTarget, ShardId, every_group, shared_item_bytes};
 use router::{Affinity, Members, SharedTable, choose};
 
 /// A shard or node that can deliver a message to one of its members.
@@ -85,6 +85,18 @@ impl SharedRoutes {
             });
         });
         routes
+    }
+
+    /// Returns the [`shared_item_bytes`] of a message's separate routes, without advancing the rotation.
+    pub(crate) fn item_bytes(&self, topic: &TopicName, qos: Qos) -> usize {
+        if qos != Qos::AtMostOnce && self.every_group.get().is_some() {
+            return 0;
+        }
+        let mut bytes = 0_usize;
+        self.table.for_each_group(topic, |filter, _| {
+            bytes = bytes.saturating_add(shared_item_bytes(filter));
+        });
+        bytes
     }
 
     /// Picks a target of a group that is not in `tried`.

@@ -18,7 +18,7 @@ use crate::access::will_author::{self, WillDenied};
 use crate::base::ticks;
 use crate::cluster::{Cluster, presence};
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::outbox_targets::{incarnations, shared_bytes, shared_targets};
+use crate::delivery::outbox_targets::{incarnations, shared_targets};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::GroupTarget;
 use crate::jobs::Jobs;
@@ -32,8 +32,8 @@ use crate::resources::overload;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of wills in one batch.
 const BATCH_MAX: usize = 256;
-/// A batch ends when its wills have this size, because each command copies its will. It also ends when
-/// their items for groups do: a QoS 0 will adds one to the outbox for each group that it matches.
+/// A batch ends when its wills take this much memory. Each command copies its will, and a QoS 0 will
+/// adds an item to the outbox for each group that it matches.
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// No batch starts while the nodes have yet to claim this much of those items.
 const UNCLAIMED_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
@@ -105,7 +105,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
     if due.is_empty() || cluster.serving().is_none() {
         return false;
     }
-    let count = batch_len(due.iter().map(|will| will.message.memory_bytes()));
+    let count = batch_len(due.iter().map(|will| memory_bytes(cluster, will)));
     let is_full = count < due.len() || count == BATCH_MAX;
     due.truncate(count);
     let (due, denied) = authorize(jobs, due);
@@ -120,11 +120,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
     let mut losses: Vec<_> = (denied.iter().enumerate())
         .map(|(at, (will, reason))| (at, will, Some(reason)))
         .collect();
-    let mut item_bytes = 0_usize;
     for will in &due {
-        if item_bytes >= BATCH_BYTES_MAX {
-            break;
-        }
         let retention = match stored.get(&will.epoch) {
             None if is_stored(cluster, will) => continue,
             None => Retention::None,
@@ -138,7 +134,6 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
         }
         let mut publish = publish_will(cluster, &local, will, routes, now);
         retention.apply_to(&mut publish, skips_queues);
-        item_bytes = item_bytes.saturating_add(shared_bytes(&publish.targets));
         commands.push(Command::PublishWill(publish));
     }
     match cluster.propose_idempotent(shard, &commands).await {
@@ -146,9 +141,13 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
             let claimed = Response::Claimed { claimed: true };
             losses.retain(|(at, ..)| responses.get(*at) == Some(&claimed));
             for (_, will, denial) in losses {
-                record_unsent(will, denial);
+                if let Some(reason) = denial {
+                    let client_id = will.client_id.as_str();
+                    tracing::info!(client_id, %reason, "will discarded");
+                }
+                record_loss(will, denial.map_or(LossCause::Disk, |_| LossCause::Acl));
             }
-            item_bytes >= BATCH_BYTES_MAX || (is_full && commands.len() == count)
+            is_full && commands.len() == count
         }
         Err(error) => {
             tracing::debug!(%shard, %error, "failed to publish wills; retrying");
@@ -156,6 +155,12 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
             false
         }
     }
+}
+
+/// Returns the memory that publishing a will takes.
+fn memory_bytes(cluster: &Cluster, will: &DueWill) -> usize {
+    let item_bytes = cluster.dispatch.routes.shared_item_bytes(&will.message);
+    will.message.memory_bytes().saturating_add(item_bytes)
 }
 
 /// Returns how many of the wills with these sizes form the next batch.
@@ -197,15 +202,6 @@ fn authorize(jobs: &Jobs, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, Wil
         }
     }
     (allowed, denied)
-}
-
-/// Records a will that was denied, or otherwise lost its queues to an exhausted disk.
-fn record_unsent(will: &DueWill, denial: Option<&WillDenied>) {
-    if let Some(reason) = denial {
-        let client_id = will.client_id.as_str();
-        tracing::info!(client_id, %reason, "will discarded");
-    }
-    record_loss(will, denial.map_or(LossCause::Disk, |_| LossCause::Acl));
 }
 
 fn record_loss(will: &DueWill, reason: LossCause) {
