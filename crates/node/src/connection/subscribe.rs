@@ -89,6 +89,7 @@ impl Connection {
                 accepted.push((wanted.filter.detached(), subscription));
             }
         }
+        self.limit_loans_for(&accepted)?;
         let tag = self.tag();
         let packet_id = subscribe.packet_id;
         self.hold_permit(tag);
