@@ -12,7 +12,8 @@ use super::damage::Damage;
 use super::packed;
 use super::packed::Packing;
 use super::{
-    WritePressure, create_directory, open_error, read_only, size_property, write_pressure,
+    FILES_OF_A_LEVEL, StorageSizes, WritePressure, create_directory, open_error, read_only,
+    size_property, write_pressure,
 };
 use crate::model::encoding::{Changes, KeyRange};
 use crate::model::ids::ShardId;
@@ -39,6 +40,8 @@ pub struct StateDb {
     db: DB,
     path: PathBuf,
     cache_bytes_per_shard: u64,
+    /// See [`StorageSizes::index_bytes_max`].
+    index_bytes_max: u64,
     /// About the free disk space that one compaction needs. RocksDB exceeds it for level 0.
     pub(crate) compaction_bytes: u64,
     pub(crate) damage: Damage,
@@ -58,6 +61,7 @@ impl StateDb {
             damage: Damage::of(path),
             path: path.to_owned(),
             cache_bytes_per_shard: 0,
+            index_bytes_max: u64::MAX,
             compaction_bytes: 0,
         }))
     }
@@ -65,10 +69,11 @@ impl StateDb {
     pub(super) fn open(
         path: PathBuf,
         options: &Options,
+        budget: StorageSizes,
         cache_bytes_per_shard: u64,
-        compaction_bytes: u64,
     ) -> Result<Self, StoreError> {
         create_directory(&path)?;
+        let compaction_bytes = FILES_OF_A_LEVEL.saturating_mul(budget.table_file_bytes);
         let mut options = options.clone();
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_max_compaction_bytes(compaction_bytes);
@@ -78,6 +83,7 @@ impl StateDb {
             damage: Damage::of(&path),
             path,
             cache_bytes_per_shard,
+            index_bytes_max: budget.index_bytes_max,
             compaction_bytes,
         })
     }
@@ -232,7 +238,8 @@ impl StateDb {
         format: u32,
         changes: Changes,
     ) -> Result<WriteBatch, rocksdb::Error> {
-        let packing = Packing::of(format, &changes);
+        let are_indexes_large = || packed::index_bytes(&self.db) > self.index_bytes_max;
+        let packing = Packing::of(format, &changes, are_indexes_large);
         let mut batch = WriteBatch::default();
         for (key, value) in changes.rows {
             let key = state_key(shard, slot_kind(slot), &key);
