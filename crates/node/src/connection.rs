@@ -26,7 +26,6 @@ mod inbox;
 mod intake;
 mod keep_alive;
 mod lifecycle;
-mod loan_limit;
 mod log_receipts;
 mod logged;
 mod login;

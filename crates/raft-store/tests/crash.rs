@@ -205,7 +205,6 @@ async fn a_log_can_be_read_while_it_is_cut_off() {
     let directory = tempfile::tempdir().unwrap();
     let budget = StorageSizes {
         log_tail_bytes: 0,
-        index_bytes_max: 128 << 20,
         ..small()
     };
     let storage = Storage::open_with(directory.path(), budget, &owner()).unwrap();

@@ -80,5 +80,5 @@ pub mod internal {
     pub use crate::group::declines::{Declines, KeptBacklog};
     pub use crate::group::history::History;
     pub use crate::group::turns::Turns;
-    pub use crate::long_filters::{ORDINARY_FILTER_BYTES, excess_bytes, loans_max};
+    pub use crate::long_filters::{ORDINARY_FILTER_BYTES, excess_bytes};
 }

@@ -20,7 +20,7 @@
 //! - An assigned delivery is in exactly one place: the queue, in flight, withheld, or postponed
 //!   behind retained messages. It leaves the sender only with an [`Output::Record`], or because the
 //!   session no longer has it.
-//! - At most `quota` PUBLISH packets of this connection are unacknowledged [MQTT-3.3.4-9], however
+//! - At most `window` PUBLISH packets of this connection are unacknowledged [MQTT-3.3.4-9], however
 //!   many the session has assigned.
 //! - No delivery is sent twice, or after its acknowledgement [MQTT-4.3.3-6].
 //! - After a delivery is dropped, none on its topic is sent until the shard has recorded that. The
@@ -40,7 +40,6 @@ mod order;
 mod replay;
 mod resume;
 mod transmit;
-mod window;
 mod withheld;
 
 use std::collections::VecDeque;
@@ -50,6 +49,7 @@ use std::time::Duration;
 use codec::{PacketId, Qos, Timestamp};
 
 use crate::delivery::Delivery;
+use crate::limits::Lookahead;
 use ack_delay::AckDelay;
 pub use event::{Acknowledgement, Bound, Event, Input, Live, Loss, Output, Transmission};
 pub use facts::{Bounds, Extent, Facts, Withholding};
@@ -58,9 +58,14 @@ use lookahead::AckRate;
 use order::RetainedOrder;
 use replay::{Disposition, Replay};
 use transmit::PendingDrop;
-use window::Widening;
 use withheld::Withheld;
 
+/// The most by which the session's window is widened. Beyond it, allowed messages wait for
+/// withheld ones.
+const EXTRA_WINDOW_MAX: usize = 32_768;
+/// The most by which the window runs ahead of the withheld messages, which bounds the work of a
+/// log entry.
+const EXTRA_STEP_MAX: usize = 2_048;
 /// The most memory that a delivery in the lookahead may hold beyond the size of its message. The
 /// session bounds only the sizes, which leave out User Properties and Subscription Identifiers.
 const LOOKAHEAD_OVERHEAD_BYTES_MAX: usize = 1_024;
@@ -101,8 +106,6 @@ const QUEUE_KEPT_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub struct Sender {
     /// The most unacknowledged PUBLISH packets on the wire.
-    quota: u16,
-    /// The session's window before any widening. It equals `quota` unless the connection has limited it.
     window: u16,
     /// Whether the session is in a shard.
     is_hosted: bool,
@@ -123,6 +126,14 @@ pub struct Sender {
     withheld: Option<Box<Withheld>>,
     order: Option<Box<RetainedOrder>>,
     replay: Option<Box<Replay>>,
+}
+
+/// What the sender last requested of the session, beyond the client's window.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Widening {
+    /// Additional slots, which replace those that withheld messages occupy.
+    extra_window: u16,
+    lookahead_messages: u16,
 }
 
 /// A delivery that has a packet ID.
@@ -154,7 +165,6 @@ impl Sender {
     #[must_use]
     pub fn transient(window: u16) -> Self {
         Self {
-            quota: window,
             window,
             ..Self::default()
         }
@@ -221,7 +231,7 @@ impl Sender {
             Input::Send { bytes } => self.send(bytes, context),
             Input::Settle { is_full } => self.on_idle(is_full, context),
         }
-        debug_assert!(self.in_flight.quota_used() <= usize::from(self.quota));
+        debug_assert!(self.in_flight.quota_used() <= usize::from(self.window));
     }
 
     /// Returns when the sender next needs [`Input::Settle`], even if nothing else happens.
@@ -424,6 +434,43 @@ impl Sender {
             };
             context.out.push(Output::Propose { max_delay });
         }
+    }
+
+    /// Requests the lookahead, and a window that lets allowed messages pass the withheld ones.
+    fn adjust_window(&mut self, context: &mut Context<'_>) {
+        let widening = Widening {
+            extra_window: self.needed_extra_window(context),
+            lookahead_messages: self.ack_rate.lookahead(),
+        };
+        if widening == self.widening || !context.facts.may_widen() {
+            return;
+        }
+        self.widening = widening;
+        let messages = widening.lookahead_messages;
+        let bytes = if messages == 0 {
+            0
+        } else {
+            context.facts.bounds().lookahead.bytes
+        };
+        context.out.push(Output::SetWindow {
+            window: self.window.saturating_add(widening.extra_window),
+            lookahead: Lookahead { messages, bytes },
+        });
+    }
+
+    /// Returns more slots than there are withheld messages, so that a long backlog takes few log
+    /// entries.
+    fn needed_extra_window(&self, context: &Context<'_>) -> u16 {
+        let withheld = self.withheld_len();
+        // If nothing is allowed, the backlog may as well stay in the session's queue.
+        if withheld == 0 || !context.facts.may_receive_some() {
+            return 0;
+        }
+        if withheld <= usize::from(self.widening.extra_window) {
+            return self.widening.extra_window;
+        }
+        let extra = (withheld + withheld.min(EXTRA_STEP_MAX)).min(EXTRA_WINDOW_MAX);
+        extra.try_into().unwrap_or(u16::MAX)
     }
 }
 

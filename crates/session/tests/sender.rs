@@ -604,21 +604,3 @@ fn a_message_with_many_user_properties_ends_the_lookahead() {
         assert_eq!(Arc::strong_count(&message) > 1, keeps_lookahead);
     }
 }
-
-#[test]
-fn a_limit_on_the_window_changes_only_what_the_session_assigns() {
-    let request = |window| {
-        Some(Output::SetWindow {
-            window,
-            lookahead: Lookahead::default(),
-        })
-    };
-    let mut tested = Tested::new(3);
-    assert_eq!(tested.sender.limit_window(3), None);
-    assert_eq!(tested.sender.limit_window(1), request(1));
-    assert_eq!(tested.sender.limit_window(1), None);
-    assert_eq!(tested.assign(1, 1, Qos::AtLeastOnce), "PUBLISH 1");
-    assert_eq!(tested.assign(2, 2, Qos::AtLeastOnce), "PUBLISH 2");
-    assert_eq!(tested.sender.limit_window(u16::MAX), request(3));
-    assert_eq!(Sender::transient(3).limit_window(1), None);
-}

@@ -41,11 +41,6 @@ impl CacheSizes {
         self.share(128).clamp(4 * MIB, 16 * MIB)
     }
 
-    /// Returns the memory that long names may take in the indexes of the state.
-    pub(super) fn indexes(self) -> u64 {
-        self.share(4)
-    }
-
     /// Returns the size of a write buffer. Several write-ahead log files of that size remain on
     /// disk, so it is also small compared with `storage.disk_max`.
     pub(super) fn write_buffer(self, disk_max: u64) -> u64 {

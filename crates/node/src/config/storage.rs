@@ -25,8 +25,6 @@ pub(crate) struct StorageConfig {
     write_buffer_bytes: u64,
     /// The memory for the newest log entries, derived from the memory.
     pub(crate) log_tail_bytes: u64,
-    /// The memory that long names may take in the indexes of the state, derived from the memory.
-    pub(crate) index_bytes_max: u64,
     /// `segment_messages`, 1..4096: the deliveries in one stored segment of a queue. The leader's
     /// value applies to the whole cluster. Default 64.
     pub(crate) segment_messages: u32,
@@ -88,7 +86,6 @@ pub(super) fn read(reader: &mut Reader, root: &mut Table, limits: &LimitsConfig)
         state_cache_bytes: section.size("state_cache", sizes.state_cache(), 0..=1 << 40),
         write_buffer_bytes: sizes.write_buffer(disk_max),
         log_tail_bytes: sizes.log_tail(),
-        index_bytes_max: sizes.indexes(),
         segment_messages: section.integer("segment_messages", 64, 1..=4_096),
         snapshot_after: section.integer("snapshot_after", 100_000, 10..=1_000_000_000),
         min_free_disk: section.unless_auto("min_free_disk", |section, key| {

@@ -40,8 +40,6 @@ pub(super) struct Client {
     pub(super) session_expiry_interval_s: u32,
     /// The client's Maximum Packet Size in bytes.
     pub(super) packet_bytes_max: usize,
-    /// The most messages that groups may lend to the client (`loan_limit.rs`).
-    pub(super) loans_max: u16,
     /// The client's Topic Alias Maximum.
     pub(super) topic_alias_maximum: u16,
     /// The client's authenticated identity.

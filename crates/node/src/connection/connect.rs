@@ -184,7 +184,6 @@ impl Request {
             keep_alive_s: negotiated.keep_alive_s,
             session_expiry_interval_s: negotiated.session_expiry_interval_s,
             packet_bytes_max: negotiated.packet_bytes_max,
-            loans_max: negotiated.loans_max,
             topic_alias_maximum: connect.topic_alias_maximum.unwrap_or(0),
             principal: admitted.principal,
             access: cluster.dispatch.access.subscribe(),
@@ -242,7 +241,6 @@ async fn open(
     }
     let shard = broker.cluster.shard_of(&negotiated.client_id);
     let discarded = load::discarded(&broker.resources, connect, &negotiated.client_id);
-    negotiated.limit_loans(&broker.cluster, connect);
     let command = negotiated.connect_command(&broker.cluster, connect, holder, &admitted, &origin);
     let (response, receiver) = propose(&broker, &local, arrival, &mut wire, command).await;
     let opened = match Opened::of(response.as_ref()) {

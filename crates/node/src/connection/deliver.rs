@@ -117,7 +117,6 @@ impl Connection {
 
     /// Ends a pass of the sender. Requires the lease.
     pub(super) fn finish_sender_pass(&mut self) -> Result<(), End> {
-        self.apply_loan_limit()?;
         let is_full = !self.has_output_capacity();
         self.feed(Input::Settle { is_full }, None).map(drop)
     }
@@ -127,8 +126,7 @@ impl Connection {
         Some(self.arrived + self.sender.deadline(self.now)?.since(self.now))
     }
 
-    /// Executes an output of the sender.
-    pub(super) fn execute(&mut self, output: Output, since: Option<Instant>) -> Result<(), End> {
+    fn execute(&mut self, output: Output, since: Option<Instant>) -> Result<(), End> {
         match output {
             Output::Publish {
                 packet_id,

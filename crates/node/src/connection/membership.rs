@@ -156,18 +156,15 @@ impl Connection {
         if self.is_finishing() || self.wire.has_ended || self.wire.is_unwritable {
             return 0;
         }
-        let borrower = self.membership.as_ref().and_then(|it| it.borrower.as_ref());
-        let loans = borrower.map_or(0, |it| it.state().loans.len());
-        let free = match (&self.session_store, &self.membership) {
+        match (&self.session_store, &self.membership) {
             // Loans would wait in the inbox for as long as the client does not read.
             (_, Some(it)) if it.is_stalled && !self.has_output_capacity() => 0,
             (SessionStore::Transient(session), Some(it)) if it.acknowledged_subscriptions > 0 => {
+                let loans = it.borrower.as_ref().map_or(0, |it| it.state().loans.len());
                 it.turns.free(session, session.queue_len() > 0, loans)
             }
             (SessionStore::Transient(_) | SessionStore::Hosted(_), _) => WINDOW_AT_MOST_ONCE,
-        };
-        let loans = u16::try_from(loans).unwrap_or(u16::MAX);
-        free.min(self.client.loans_max.saturating_sub(loans))
+        }
     }
 
     fn report_loans(&mut self) {

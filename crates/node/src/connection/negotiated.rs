@@ -19,7 +19,6 @@ use crate::cluster::{Cluster, presence};
 use crate::config::QueueStorage;
 use crate::connection::admission::{Admitted, keep_alive};
 use crate::connection::enhanced_auth::{Identity, Proof};
-use crate::connection::loan_limit;
 use crate::connection::reason_string::{self, Recipient};
 use crate::metrics::causes::RejectCause;
 use crate::transport::Origin;
@@ -37,8 +36,6 @@ pub(super) struct Negotiated {
     pub(super) session_expiry_interval_s: u32,
     pub(super) keep_alive_s: u16,
     pub(super) receive_maximum: u16,
-    /// The most messages that groups may lend to the session that the client resumes.
-    pub(super) loans_max: u16,
     pub(super) packet_bytes_max: usize,
     /// The limits of the session if it is transient; a hosted one may have a longer queue.
     pub(super) limits: SessionLimits,
@@ -87,7 +84,6 @@ impl Negotiated {
             session_expiry_interval_s,
             keep_alive_s: keep_alive(connect, config.mqtt.keep_alive_max_s),
             receive_maximum: connect.receive_maximum.map_or(u16::MAX, NonZeroU16::get),
-            loans_max: loan_limit::UNLIMITED,
             packet_bytes_max: reason_string::packet_bytes_max(connect),
             limits: broker.cluster.limits().of_session(
                 QueueStorage::Memory,
@@ -107,14 +103,6 @@ impl Negotiated {
     /// acknowledges the QoS 2 messages beyond its limit, but discards them.
     pub(super) fn limit_window_of_bridge(&mut self) {
         self.receive_maximum = self.receive_maximum.min(BRIDGE_RECEIVE_MAXIMUM);
-    }
-
-    /// Limits the loans of the stored session, unless the client discards it. Requires the lease, so that
-    /// the replica has every acknowledged subscription.
-    pub(super) fn limit_loans(&mut self, cluster: &Cluster, connect: &Connect) {
-        if !connect.clean_start {
-            self.loans_max = loan_limit::of_stored_session(cluster, &self.client_id);
-        }
     }
 
     /// Returns the identity from enhanced authentication, which re-authentication must match.
@@ -210,7 +198,7 @@ impl Negotiated {
             holder,
             clean_start: connect.clean_start,
             session_expiry_interval_s: self.session_expiry_interval_s,
-            receive_maximum: self.receive_maximum.min(self.loans_max),
+            receive_maximum: self.receive_maximum,
             limits,
             will: connect.will.as_ref().map(|will| Will {
                 message: will.message.detached(),

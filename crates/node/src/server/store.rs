@@ -63,7 +63,6 @@ fn store_config(
         state_cache_bytes: config.storage.state_cache_bytes,
         write_buffer_bytes: config.storage.write_buffer(disk_bytes),
         log_tail_bytes: config.storage.log_tail_bytes,
-        index_bytes_max: config.storage.index_bytes_max,
         snapshot_after: config.storage.snapshot_after,
         security,
     }

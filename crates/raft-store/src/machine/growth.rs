@@ -2,7 +2,6 @@
 
 use codec::{ClientId, TopicFilter, TopicName};
 use session::Session;
-use session::internal::loans_max;
 
 use super::Machine;
 
@@ -26,17 +25,6 @@ impl Machine {
     pub fn long_filter_bytes(&self) -> usize {
         self.subscription_filter_bytes
             .saturating_add(self.lending.long_filter_bytes())
-    }
-
-    /// Returns the [`loans_max`] for the subscriptions of a client's hosted session.
-    #[must_use]
-    pub fn loans_max(&self, client_id: &ClientId) -> u16 {
-        match self.session(client_id) {
-            Some(session) if self.subscription_filter_bytes > 0 => {
-                loans_max(session.subscriptions().map(|(filter, _)| filter))
-            }
-            _ => u16::MAX,
-        }
     }
 
     /// Returns whether a hosted session has messages that are queued or in flight.

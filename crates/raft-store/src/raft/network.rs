@@ -419,7 +419,6 @@ mod tests {
             state_cache_bytes: 1 << 20,
             write_buffer_bytes: 16 << 20,
             log_tail_bytes: 16 << 20,
-            index_bytes_max: 128 << 20,
             snapshot_after: 0,
             security: PeerSecurity::Open,
         };

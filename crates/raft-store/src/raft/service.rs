@@ -463,7 +463,6 @@ mod tests {
             state_cache_bytes: 1 << 20,
             write_buffer_bytes: 16 << 20,
             log_tail_bytes: 16 << 20,
-            index_bytes_max: 128 << 20,
             snapshot_after: 100_000,
             security: crate::PeerSecurity::Open,
         };

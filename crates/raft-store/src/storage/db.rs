@@ -83,9 +83,6 @@ pub struct StorageSizes {
     pub write_buffer_bytes: usize,
     /// Memory for the newest log entries of all shards.
     pub log_tail_bytes: usize,
-    /// The memory that the indexes of the state may take before long names are packed below cluster
-    /// version 9, in bytes.
-    pub index_bytes_max: u64,
     /// Target size of the files that compaction writes.
     pub table_file_bytes: u64,
     /// Number of level-0 files of the log database that triggers a compaction.
@@ -112,7 +109,6 @@ impl StorageSizes {
             state_cache_bytes: 16 << 20,
             write_buffer_bytes: 16 << 20,
             log_tail_bytes: 16 << 20,
-            index_bytes_max: u64::MAX,
             table_file_bytes: 64 << 20,
             log_files_before_merge: 16,
         }
@@ -180,7 +176,8 @@ pub(crate) fn open_after(
     )?;
     let log = LogDb::open(log_path, &log_options, budget, owner)?;
     let cache_bytes = budget.state_cache_bytes / u64::from(owner.shards.max(1));
-    let state = StateDb::open(state_path, &state_options, budget, cache_bytes)?;
+    let level_bytes = FILES_OF_A_LEVEL.saturating_mul(budget.table_file_bytes);
+    let state = StateDb::open(state_path, &state_options, cache_bytes, level_bytes)?;
     Ok((log, state))
 }
 

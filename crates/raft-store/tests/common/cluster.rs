@@ -121,7 +121,6 @@ impl Cluster {
             state_cache_bytes: 1 << 20,
             write_buffer_bytes: 16 << 20,
             log_tail_bytes: 16 << 20,
-            index_bytes_max: 128 << 20,
             snapshot_after: self.snapshot_after,
             security: PeerSecurity::Open,
         }

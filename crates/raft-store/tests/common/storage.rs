@@ -48,7 +48,6 @@ pub(crate) fn small() -> StorageSizes {
         state_cache_bytes: 0,
         write_buffer_bytes: 256 << 10,
         log_tail_bytes: 64 << 20,
-        index_bytes_max: 128 << 20,
         table_file_bytes: 64 << 20,
         log_files_before_merge: 16,
     }

@@ -8,7 +8,11 @@ use super::history::History;
 use super::lender::{Context, Lender, Output};
 use super::protocol::{Grant, Group, MemberId, Outcome, Report, Status};
 use super::rows::{Entry, Isolation, Member, MemberSubscription, Row};
-use crate::long_filters::{LOAN_FILTER_BYTES_MAX, excess_bytes};
+use crate::long_filters::excess_bytes;
+
+/// A member gets no further loan once the [`excess_bytes`] of its loans' groups reach this sum, because
+/// the log and the member's session repeat the group for each loan.
+const LOAN_FILTER_BYTES_MAX: usize = 128 << 10;
 
 /// A member and its loans.
 #[derive(Clone, Debug, PartialEq, Eq)]

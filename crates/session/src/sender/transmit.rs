@@ -83,7 +83,7 @@ impl Sender {
 
     fn pop_sendable(&mut self) -> Option<Assigned> {
         let in_flight = &self.in_flight;
-        let has_quota = in_flight.quota_used() < usize::from(self.quota);
+        let has_quota = in_flight.quota_used() < usize::from(self.window);
         // The session may reuse the packet ID of a purged message before the client acknowledges
         // it.
         (self.queue).pop_front_if(|next| has_quota && !in_flight.contains(next.packet_id))

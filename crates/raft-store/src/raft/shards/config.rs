@@ -45,9 +45,6 @@ pub struct StoreConfig {
     pub write_buffer_bytes: u64,
     /// Memory for the newest log entries of all shards in bytes.
     pub log_tail_bytes: u64,
-    /// The memory that the indexes of the state may take before long names are packed below cluster
-    /// version 9, in bytes.
-    pub index_bytes_max: u64,
     /// `storage.snapshot_after`: the number of log entries of a shard after which its state is made
     /// durable and its log is compacted.
     pub snapshot_after: u64,
@@ -122,7 +119,6 @@ mod tests {
             state_cache_bytes: 1 << 20,
             write_buffer_bytes: 16 << 20,
             log_tail_bytes: 16 << 20,
-            index_bytes_max: 128 << 20,
             snapshot_after: 100_000,
             security: PeerSecurity::Open,
         }

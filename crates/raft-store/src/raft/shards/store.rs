@@ -50,7 +50,6 @@ impl Store {
         let budget = StorageSizes {
             state_cache_bytes: config.state_cache_bytes,
             log_tail_bytes: usize::try_from(config.log_tail_bytes).unwrap_or(usize::MAX),
-            index_bytes_max: config.index_bytes_max,
             ..StorageSizes::new(config.block_cache_bytes)
                 .with_write_buffer(config.write_buffer_bytes)
         };
@@ -285,7 +284,6 @@ mod tests {
             state_cache_bytes: 1 << 20,
             write_buffer_bytes: 16 << 20,
             log_tail_bytes: 16 << 20,
-            index_bytes_max: 128 << 20,
             snapshot_after: 100_000,
             security: PeerSecurity::Open,
         }

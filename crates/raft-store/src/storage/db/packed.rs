@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use rocksdb::{DB, ReadOptions, WriteBatch, properties};
+use rocksdb::{DB, ReadOptions, WriteBatch};
 
 use crate::model::encoding::{Change, Changes, split_long_name};
 use crate::storage::entry::TABLES_FORMAT_9;
@@ -31,30 +31,15 @@ pub(super) enum Packing {
 impl Packing {
     /// Decides for one write to tables of `format`. Below cluster version 9, only a write that would
     /// otherwise exhaust the memory packs rows: its entries are committed, and return at each start.
-    /// Small writes add up too, because the indexes in memory repeat the key of every such row.
-    pub(super) fn of(
-        format: u32,
-        changes: &Changes,
-        are_indexes_large: impl FnOnce() -> bool,
-    ) -> Self {
-        if format >= TABLES_FORMAT_9 {
-            return Self::Allowed;
-        }
+    pub(super) fn of(format: u32, changes: &Changes) -> Self {
         let names = changes.by_long_name.iter();
         let copies = names.map(|(prefix, rows)| prefix.len().saturating_mul(rows.len()));
-        let written = copies.fold(0, usize::saturating_add);
-        if written > WRITE_BYTES_MAX || (written > 0 && are_indexes_large()) {
+        if format >= TABLES_FORMAT_9 || copies.fold(0, usize::saturating_add) > WRITE_BYTES_MAX {
             Self::Allowed
         } else {
             Self::Avoided
         }
     }
-}
-
-/// Returns the memory of the index blocks that RocksDB keeps whatever the size of its cache.
-pub(super) fn index_bytes(db: &DB) -> u64 {
-    let pinned = db.property_int_value(properties::BLOCK_CACHE_PINNED_USAGE);
-    pinned.ok().flatten().unwrap_or(0)
 }
 
 /// Values by the rest of their keys.
@@ -191,7 +176,6 @@ mod tests {
     struct Tested {
         db: DB,
         cluster_version: u32,
-        are_indexes_large: bool,
         model: Rows,
         _directory: tempfile::TempDir,
     }
@@ -208,7 +192,6 @@ mod tests {
             Self {
                 db: DB::open_default(directory.path()).unwrap(),
                 cluster_version: 9,
-                are_indexes_large: false,
                 model: Rows::new(),
                 _directory: directory,
             }
@@ -230,8 +213,7 @@ mod tests {
                 };
             }
             let mut batch = WriteBatch::default();
-            let format = tables_format(self.cluster_version);
-            let packing = Packing::of(format, &changes, || self.are_indexes_large);
+            let packing = Packing::of(tables_format(self.cluster_version), &changes);
             for (prefix, rows) in changes.by_long_name {
                 stage(&self.db, &prefix, rows, packing, &mut batch).unwrap();
             }
@@ -289,17 +271,6 @@ mod tests {
         assert_eq!(tested.stored_rows(), 200 + 1);
         tested.save('b', 0..2, None);
         assert_eq!(tested.stored_rows(), 200);
-    }
-
-    #[test]
-    fn below_version_9_small_writes_pack_rows_once_the_indexes_are_large() {
-        let mut tested = Tested::new();
-        tested.cluster_version = 8;
-        tested.save('a', 0..10, Some(1));
-        assert_eq!(tested.stored_rows(), 10);
-        tested.are_indexes_large = true;
-        tested.save('a', 10..11, Some(1));
-        assert_eq!(tested.stored_rows(), 1);
     }
 
     #[test]

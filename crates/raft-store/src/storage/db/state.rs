@@ -12,8 +12,7 @@ use super::damage::Damage;
 use super::packed;
 use super::packed::Packing;
 use super::{
-    FILES_OF_A_LEVEL, StorageSizes, WritePressure, create_directory, open_error, read_only,
-    size_property, write_pressure,
+    WritePressure, create_directory, open_error, read_only, size_property, write_pressure,
 };
 use crate::model::encoding::{Changes, KeyRange};
 use crate::model::ids::ShardId;
@@ -40,8 +39,6 @@ pub struct StateDb {
     db: DB,
     path: PathBuf,
     cache_bytes_per_shard: u64,
-    /// See [`StorageSizes::index_bytes_max`].
-    index_bytes_max: u64,
     /// About the free disk space that one compaction needs. RocksDB exceeds it for level 0.
     pub(crate) compaction_bytes: u64,
     pub(crate) damage: Damage,
@@ -61,7 +58,6 @@ impl StateDb {
             damage: Damage::of(path),
             path: path.to_owned(),
             cache_bytes_per_shard: 0,
-            index_bytes_max: u64::MAX,
             compaction_bytes: 0,
         }))
     }
@@ -69,11 +65,10 @@ impl StateDb {
     pub(super) fn open(
         path: PathBuf,
         options: &Options,
-        budget: StorageSizes,
         cache_bytes_per_shard: u64,
+        compaction_bytes: u64,
     ) -> Result<Self, StoreError> {
         create_directory(&path)?;
-        let compaction_bytes = FILES_OF_A_LEVEL.saturating_mul(budget.table_file_bytes);
         let mut options = options.clone();
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_max_compaction_bytes(compaction_bytes);
@@ -83,7 +78,6 @@ impl StateDb {
             damage: Damage::of(&path),
             path,
             cache_bytes_per_shard,
-            index_bytes_max: budget.index_bytes_max,
             compaction_bytes,
         })
     }
@@ -238,8 +232,7 @@ impl StateDb {
         format: u32,
         changes: Changes,
     ) -> Result<WriteBatch, rocksdb::Error> {
-        let are_indexes_large = || packed::index_bytes(&self.db) > self.index_bytes_max;
-        let packing = Packing::of(format, &changes, are_indexes_large);
+        let packing = Packing::of(format, &changes);
         let mut batch = WriteBatch::default();
         for (key, value) in changes.rows {
             let key = state_key(shard, slot_kind(slot), &key);

@@ -28,7 +28,6 @@ const BUDGET: StorageSizes = StorageSizes {
     state_cache_bytes: 0,
     write_buffer_bytes: 64 << 10,
     log_tail_bytes: 64 << 10,
-    index_bytes_max: 128 << 20,
     table_file_bytes: 16 << 10,
     log_files_before_merge: 4,
 };
