@@ -67,6 +67,9 @@ const SUBJECTS: [(&[Dimension], &[Dimension]); 4] = [
 ];
 /// Indexes into [`SUBJECTS`], by frequency.
 const SUBJECT_CHOICES: [usize; 8] = [0, 0, 0, 1, 1, 1, 2, 3];
+/// Selects the seeds whose clients have wills for groups, without changing what other seeds draw.
+const WILL_GROUPS_EVERY: u64 = 6;
+const WILL_GROUPS_REMAINDER: u64 = 3;
 
 pub(crate) fn workload(seed: u64) -> Workload {
     let random = &mut Random::new(seed);
@@ -86,11 +89,18 @@ pub(crate) fn workload(seed: u64) -> Workload {
         sizes.insert(D::GroupNameLength, maximum(D::GroupNameLength, random));
     }
     style.is_shared |= sizes.contains_key(&D::GroupNameLength);
+    // Clients that leave together meet the groups that match their wills.
+    if sizes.contains_key(&D::Clients) && seed % WILL_GROUPS_EVERY == WILL_GROUPS_REMAINDER {
+        sizes.insert(D::WillGroups, maximum(D::WillGroups, random));
+        style.will_group_name_length = *random.choose(&[0, 60_000]);
+        style.qos = *random.choose(&[Qos::AtMostOnce, style.qos]);
+    }
     let mut workload = Workload { sizes, style };
     shrink(&mut workload, random);
     workload
 }
 
+/// The dimensions that are drawn for themselves, and not as the companion of another.
 pub(crate) fn all_dimensions() -> Vec<Dimension> {
     let listed = SUBJECTS.iter().flat_map(|(a, b)| a.iter().chain(*b));
     let mut all = Vec::from_iter(listed.copied());
@@ -105,7 +115,7 @@ fn maximum(dimension: Dimension, random: &mut Random) -> usize {
         // The broker's limit, and the protocol's.
         D::ClientIdLength => *random.choose(&[1_024, 65_000]),
         D::FilterLevels | D::TopicLevels => 64,
-        D::UsernameLength | D::Reconnects => 1_000,
+        D::UsernameLength | D::Reconnects | D::WillGroups => 1_000,
         D::UserProperties => 1_024,
         D::Clients | D::Bans | D::DeclaredGroups => 5_000,
         // Leaves room for a subscriber's other filters.
@@ -146,6 +156,7 @@ fn style(random: &mut Random) -> Style {
         has_topic_aliases: random.below(4) == 0,
         filters_per_packet: *random.choose(&[1, 100, 10_000, 10_000]),
         acl: *random.choose(&[AclKind::Allow, AclKind::Deny, AclKind::AllowWithClientId]),
+        will_group_name_length: 0,
     }
 }
 
@@ -204,13 +215,14 @@ mod tests {
             let drawn = workload(seed);
             assert!(excess(&drawn) == 0.0, "seed {seed}: {drawn}");
             assert!(drawn.sizes.values().all(|size| *size >= FACTOR), "{drawn}");
-            assert!((2..=4).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
+            assert!((2..=5).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
         }
     }
 
     #[test]
     fn a_few_hundred_seeds_draw_every_dimension() {
         let drawn = (0..300).flat_map(|seed| workload(seed).sizes.into_keys());
-        assert_eq!(Vec::from_iter(BTreeSet::from_iter(drawn)), all_dimensions());
+        let all = all_dimensions().into_iter().chain([D::WillGroups]);
+        assert_eq!(BTreeSet::from_iter(drawn), BTreeSet::from_iter(all));
     }
 }

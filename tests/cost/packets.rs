@@ -123,6 +123,15 @@ pub(crate) fn subscribes(workload: &Workload, client: usize) -> Vec<Bytes> {
     packets.collect()
 }
 
+/// The SUBSCRIBE packets of the observer, one for each of its groups.
+pub(crate) fn observer_subscribes(workload: &Workload) -> impl Iterator<Item = Bytes> {
+    (0..workload.size(D::WillGroups)).map(|number| {
+        let group = name("w", number, workload.style.will_group_name_length);
+        let filters = [format!("$share/{group}/will/#")];
+        subscribe_with(packet_id(number), &filters, workload.style.qos, None)
+    })
+}
+
 pub(crate) fn subscribe(filter: &str) -> Bytes {
     subscribe_with(PacketId::MIN, &[filter.to_owned()], Qos::AtLeastOnce, None)
 }
@@ -157,11 +166,11 @@ pub(crate) fn client(workload: &Workload, prefix: &str, number: usize) -> Connec
 }
 
 pub(crate) fn will(workload: &Workload, client: usize) -> Option<Will> {
-    workload.has(D::WillSize).then(|| Will {
+    workload.has_wills().then(|| Will {
         message: Message {
             topic: (*topic_below(workload, "will", client)).try_into().unwrap(),
             payload: letters(workload.size(D::WillSize)).into(),
-            retain: true,
+            retain: workload.has(D::WillSize),
             ..message(workload)
         },
         delay_interval_s: 0,

@@ -44,7 +44,7 @@ pub(crate) async fn run(workload: &Workload, slowdown: u32, cpu_budget: Duration
         meter: &meter,
         credentials: operator.add_login().await,
     };
-    let played = Box::pin(play(&clients, &operator));
+    let played = Box::pin(play_observed(&clients, &operator));
     let (mut run, mut steps) = meter
         .measure(played, workload.input(), slowdown, cpu_budget)
         .await;
@@ -86,9 +86,24 @@ fn options() -> ClusterOptions {
     }
 }
 
-async fn play(clients: &Clients<'_>, operator: &Operator<'_>) {
+/// Plays the workload while its observer, if it has one, receives the wills.
+async fn play_observed(clients: &Clients<'_>, operator: &Operator<'_>) {
     let (workload, meter) = (clients.workload, clients.meter);
     meter.step("rules", operator.replace_rules()).await;
+    let mut observers = Vec::new();
+    if workload.has(D::WillGroups) {
+        let subscribe = async {
+            let mut observer = clients.open(packets::client(workload, "observer", 0)).await;
+            observer.send(packets::observer_subscribes(workload)).await;
+            observers.push(observer);
+        };
+        meter.step("observe", subscribe).await;
+    }
+    while_receiving(observers, Box::pin(play(clients, operator))).await;
+}
+
+async fn play(clients: &Clients<'_>, operator: &Operator<'_>) {
+    let (workload, meter) = (clients.workload, clients.meter);
     // The other half of the retained messages arrives while the replays may be unfinished.
     let stored = workload.size(D::RetainedTopics).div_ceil(2);
     if stored > 0 {

@@ -18,6 +18,8 @@ pub(crate) enum Dimension {
     ClientIdLength,
     UsernameLength,
     WillSize,
+    /// Groups of one further client, the observer, which all match the will of every subscriber.
+    WillGroups,
     /// Filters per subscriber that match no message.
     Filters,
     FilterLength,
@@ -86,6 +88,7 @@ pub(crate) struct Style {
     pub(crate) has_topic_aliases: bool,
     pub(crate) filters_per_packet: usize,
     pub(crate) acl: AclKind,
+    pub(crate) will_group_name_length: usize,
 }
 
 /// The drawn dimensions with their sizes, and the style.
@@ -172,6 +175,10 @@ impl Workload {
         }
     }
 
+    pub(crate) fn has_wills(&self) -> bool {
+        self.has(Dimension::WillSize) || self.has(Dimension::WillGroups)
+    }
+
     /// The number of User Properties per message. Their size alone implies one.
     pub(crate) fn user_properties(&self) -> usize {
         let implied = usize::from(self.has(Dimension::UserPropertySize));
@@ -192,7 +199,7 @@ impl Workload {
             + properties * (5.0 + size(D::UserPropertySize))
             + 3.0 * size(D::PropertySize);
         let names = 32.0 + size(D::ClientIdLength) + size(D::UsernameLength);
-        let will = if self.has(D::WillSize) {
+        let will = if self.has_wills() {
             size(D::WillSize) + message_bytes
         } else {
             0.0
@@ -221,7 +228,7 @@ impl Workload {
         } else {
             0.0
         };
-        Input {
+        let input = Input {
             clients,
             connects,
             subscriptions,
@@ -244,7 +251,21 @@ impl Workload {
             delivered_bytes: (live + replayed) * message_bytes,
             retained_topic_bytes: size(D::RetainedTopics) * topic,
             message_bytes,
-        }
+        };
+        self.add_observer(input, will)
+    }
+
+    /// Adds the subscriptions of the observer, and the wills of `will_bytes` that it receives.
+    fn add_observer(&self, mut input: Input, will_bytes: f64) -> Input {
+        let groups = self.size(Dimension::WillGroups) as f64;
+        // The connection that ends a session has no will.
+        let deliveries = (input.connects - input.clients) * groups;
+        input.subscriptions += groups;
+        input.sent_bytes += groups * (32.0 + self.style.will_group_name_length as f64);
+        input.deliveries += deliveries;
+        input.matches += deliveries;
+        input.delivered_bytes += deliveries * will_bytes;
+        input
     }
 }
 
