@@ -2,7 +2,6 @@
 
 mod earlier_releases;
 mod finalize;
-mod long_names;
 mod migration;
 mod rolling_groups;
 mod rolling_retained;

@@ -32,7 +32,7 @@ use crate::config::{Direction, QueueStorage};
 use crate::connectors::bridges;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::resources::Resources;
-use crate::resources::overload::{self, SessionKind, UNFINALIZED_GROUP_BYTES_MAX};
+use crate::resources::overload::{self, SessionKind};
 
 /// The maximum request size. A session is a single log entry, which delays the shard's other
 /// clients.
@@ -357,16 +357,7 @@ pub(super) fn admit_filters<'a>(
     resources: &Resources,
     filters: impl IntoIterator<Item = &'a TopicFilter>,
 ) -> Result<(), Problem> {
-    let mut long_bytes = 0_usize;
-    for filter in filters {
-        if !resources.admits_group(filter) {
-            return Err(Problem::conflict(format!(
-                "a new group's filter may have only {UNFINALIZED_GROUP_BYTES_MAX} bytes until the upgrade is finalized: shorten it, or run `holdfast upgrade finalize`"
-            )));
-        }
-        long_bytes = long_bytes.saturating_add(excess_bytes(filter));
-    }
-    if resources.admits_long_filters(long_bytes) {
+    if resources.admits_long_filters(filters.into_iter().map(excess_bytes).sum()) {
         return Ok(());
     }
     Err(Problem::conflict(format!(

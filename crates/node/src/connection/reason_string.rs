@@ -121,8 +121,8 @@ pub(super) fn of_subscribe(codes: &[ReasonCode]) -> String {
         (
             ReasonCode::QuotaExceeded,
             "the session has reached its subscription limit (mqtt.subscriptions_max), too many \
-             subscriptions await their retained messages, the cluster cannot take such a long \
-             filter now, or this node is low on memory or disk space",
+             subscriptions await their retained messages, the cluster has too many long filters, \
+             or this node is low on memory or disk space",
         ),
     ];
     let first = (1_usize..).zip(codes).find(|(_, code)| code.is_error());

@@ -36,11 +36,6 @@ pub(super) const LONG_FILTERS: Row = Row {
     reason_code: ReasonCode::QuotaExceeded,
     text: "the cluster has as many long filters as limits.memory_high allows",
 };
-pub(super) const LONG_GROUP: Row = Row {
-    label: "long_filters",
-    reason_code: ReasonCode::QuotaExceeded,
-    text: "a new group with such a long filter must wait until the upgrade is finalized",
-};
 pub(super) const TOO_MANY: Row = Row {
     label: "subscriptions_max",
     reason_code: ReasonCode::QuotaExceeded,

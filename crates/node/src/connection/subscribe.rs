@@ -22,7 +22,7 @@ use crate::base::warning_limit::WarningLimit;
 use crate::cluster::visibility::wait_until_seen;
 use crate::connection::end::End;
 use crate::connection::refusal::{
-    LONG_FILTERS, LONG_GROUP, NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS,
+    LONG_FILTERS, NO_RESOURCES, NO_SHARED, NO_WILDCARDS, TOO_MANY, TOO_MANY_READS,
 };
 use crate::connection::retained::FilterRead;
 use crate::connection::session_store::SessionStore;
@@ -235,9 +235,6 @@ impl Connection {
         let long_filter_bytes = quota.long_filter_bytes.saturating_add(long_bytes);
         if long_bytes > 0 && !self.broker.resources.admits_long_filters(long_filter_bytes) {
             return self.reject_beyond_limit(filter, LONG_FILTERS);
-        }
-        if long_bytes > 0 && !self.broker.resources.admits_group(filter) {
-            return self.reject_beyond_limit(filter, LONG_GROUP);
         }
         let reads = usize::from(self.requests_retained(filter, wanted.options.retain_handling));
         if reads > quota.reads_left {

@@ -32,9 +32,7 @@ use crate::metrics::sums::SUMS;
 use crate::metrics::{self, count};
 use crate::resources::Resources;
 
-pub(crate) use self::admission::{
-    Request, Resource, SessionKind, UNFINALIZED_GROUP_BYTES_MAX, is_stored,
-};
+pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 pub(crate) use self::connect_queue::Ticket;
 pub(crate) use self::subscription_pace::{Paced, TooLate};
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 
 use codec::{ClientId, Message, Qos, TopicFilter};
 use parking_lot::Mutex;
-use raft_store::{CloseReason, Machine, group_queue_id};
+use raft_store::{CloseReason, Machine};
 
 use super::level::Level;
 use crate::access::refused::Refused;
@@ -23,9 +23,6 @@ const RESERVE_MAX: usize = 256;
 const RESERVE_CHECKS_MAX: usize = 16;
 /// The subscriptions that a transient session is assumed to have. Only its node knows the number.
 const TRANSIENT_SUBSCRIPTIONS: usize = 16;
-/// The longest filter of a new group below cluster version 9. Up to this length, a default window of
-/// loans is within the limit that the lender applies from that version.
-pub(crate) const UNFINALIZED_GROUP_BYTES_MAX: usize = 1_536;
 
 /// From each size of a shard's pending fan-outs on, messages with more subscribers than this are
 /// rejected. A publisher that does not wait for acknowledgements would otherwise reach the size at
@@ -187,16 +184,6 @@ impl Resources {
             .fold(added_bytes, usize::saturating_add);
         let thresholds = *self.overload.thresholds.lock();
         thresholds.admits_long_filters(u64::try_from(bytes).unwrap_or(u64::MAX))
-    }
-
-    /// Returns whether a subscription or declaration may create the group that a filter names, if any.
-    /// Below cluster version 9, nothing bounds the copies of a long name in the group's jobs.
-    pub(crate) fn admits_group(&self, filter: &TopicFilter) -> bool {
-        if !filter.is_shared() || filter.as_str().len() <= UNFINALIZED_GROUP_BYTES_MAX {
-            return true;
-        }
-        self.cluster.logs_messages()
-            || group_queue_id(filter).is_some_and(|queue| self.cluster.knows(&queue))
     }
 
     /// Returns whether memory or disk space is short.
