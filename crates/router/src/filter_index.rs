@@ -59,8 +59,34 @@ enum Shape {
 
 const SHAPES: [Shape; 4] = [Shape::Open, Shape::Wildcard, Shape::Level, Shape::End];
 
-/// The union of two bitmaps, without the blocks that a search has passed.
-type Column<'a> = [&'a [Word]; 2];
+/// A union of bitmaps, without the blocks that a search has passed.
+type Column<'a> = Vec<&'a [Word]>;
+
+/// The positions of the filters that a search finds, in ascending order.
+#[derive(Debug)]
+pub struct Candidates<'a> {
+    columns: Vec<Column<'a>>,
+    /// The length of the list.
+    filters: usize,
+    block: usize,
+    /// The candidates in `block` that have not been returned.
+    bits: u64,
+    next_block: usize,
+}
+
+impl Iterator for Candidates<'_> {
+    type Item = usize;
+
+    fn next(&mut self) -> Option<usize> {
+        if self.bits == 0 {
+            (self.block, self.bits) = intersect(&mut self.columns, self.next_block)?;
+            self.next_block = self.block + 1;
+        }
+        let position = self.block * BLOCK_FILTERS + self.bits.trailing_zeros() as usize;
+        self.bits &= self.bits - 1;
+        (position < self.filters).then_some(position)
+    }
+}
 
 impl FilterIndex {
     /// Indexes a list. O(levels of all filters · log filters).
@@ -83,45 +109,59 @@ impl FilterIndex {
     }
 
     /// Returns the positions of the filters that may have `relation` to `wanted`, in ascending order.
-    pub fn candidates(&self, wanted: &str, relation: Relation) -> impl Iterator<Item = usize> {
-        let mut columns = self.columns(wanted, relation);
-        let (mut block, mut bits, mut next_block) = (0, 0_u64, 0);
-        let positions = std::iter::from_fn(move || {
-            if bits == 0 {
-                (block, bits) = intersect(&mut columns, next_block)?;
-                next_block = block + 1;
-            }
-            let offset = bits.trailing_zeros() as usize;
-            bits &= bits - 1;
-            Some(block * BLOCK_FILTERS + offset)
-        });
-        positions.take_while(|position| *position < self.filters)
+    #[must_use]
+    pub fn candidates(&self, wanted: &str, relation: Relation) -> Candidates<'_> {
+        self.candidates_spelled(wanted, relation, |level| [level])
+    }
+
+    /// Like [`Self::candidates`], for filters whose literal levels may stand for other text.
+    /// `spellings` returns the levels that stand for a literal level of `wanted`.
+    pub fn candidates_spelled<'a, Spellings: IntoIterator<Item = &'a str>>(
+        &self,
+        wanted: &'a str,
+        relation: Relation,
+        spellings: impl Fn(&'a str) -> Spellings,
+    ) -> Candidates<'_> {
+        Candidates {
+            columns: self.columns(wanted, relation, spellings),
+            filters: self.filters,
+            block: 0,
+            bits: 0,
+            next_block: 0,
+        }
     }
 
     /// Returns one column for each depth that restricts the search, the shortest first.
-    fn columns(&self, wanted: &str, relation: Relation) -> Vec<Column<'_>> {
+    fn columns<'a, Spellings: IntoIterator<Item = &'a str>>(
+        &self,
+        wanted: &'a str,
+        relation: Relation,
+        spellings: impl Fn(&'a str) -> Spellings,
+    ) -> Vec<Column<'_>> {
         let mut columns = Vec::new();
         let mut levels = wanted.split('/');
         for depth in 0..self.depths {
             let of = |shape| self.bitmap(shape_key(depth, shape));
             let level = levels.next();
             let column: Column<'_> = match (level, relation) {
-                (None, _) => [of(Shape::End), &[]],
-                (Some("#"), Relation::Covers) => [of(Shape::Open), &[]],
+                (None, _) => vec![of(Shape::End)],
+                (Some("#"), Relation::Covers) => vec![of(Shape::Open)],
                 (Some("#"), Relation::Overlaps) if depth > 0 => break,
-                (Some("#" | "+"), Relation::Overlaps) => [of(Shape::Level), &[]],
-                (Some("+"), Relation::Covers) => [of(Shape::Wildcard), &[]],
-                (Some(text), _) if is_hidden(depth, text) => {
-                    [self.bitmap(literal_key(depth, text)), &[]]
+                (Some("#" | "+"), Relation::Overlaps) => vec![of(Shape::Level)],
+                (Some("+"), Relation::Covers) => vec![of(Shape::Wildcard)],
+                (Some(text), _) => {
+                    let literals = spellings(text).into_iter();
+                    let literals = literals.map(|it| self.bitmap(literal_key(depth, it)));
+                    let wildcards = (!is_hidden(depth, text)).then(|| of(Shape::Wildcard));
+                    literals.chain(wildcards).collect()
                 }
-                (Some(text), _) => [self.bitmap(literal_key(depth, text)), of(Shape::Wildcard)],
             };
             columns.push(column);
             if matches!(level, None | Some("#")) {
                 break;
             }
         }
-        columns.sort_by_key(|[one, other]| one.len() + other.len());
+        columns.sort_by_key(|column| column.iter().map(|words| words.len()).sum::<usize>());
         columns
     }
 
@@ -159,14 +199,10 @@ fn seek(column: &mut Column<'_>, block: usize) -> Option<(usize, u64)> {
         };
         *words = words.get(passed..).unwrap_or_default();
     }
-    match (column[0].first(), column[1].first()) {
-        (Some(one), Some(other)) if one.block == other.block => {
-            Some((one.block, one.bits | other.bits))
-        }
-        (Some(one), Some(other)) if one.block > other.block => Some((other.block, other.bits)),
-        (Some(first), _) | (None, Some(first)) => Some((first.block, first.bits)),
-        (None, None) => None,
-    }
+    let firsts = column.iter().filter_map(|words| words.first());
+    let found = firsts.clone().map(|word| word.block).min()?;
+    let in_block = firsts.filter(|word| word.block == found);
+    Some((found, in_block.fold(0, |bits, word| bits | word.bits)))
 }
 
 /// Returns the words of one block, one for each key.
@@ -287,6 +323,18 @@ mod tests {
             let found = candidates(&filters, &filters[7], Relation::Covers);
             assert!(found.contains(&7) && found.len() == expected, "{found:?}");
         }
+    }
+
+    #[test]
+    fn a_level_is_found_only_under_its_spellings() {
+        let filters = Vec::from_iter((0..200).map(|n| format!("a/{n}")));
+        let index = FilterIndex::new(&Vec::from_iter(filters.iter().map(String::as_str)));
+        let spellings = |level| match level {
+            "5" => vec!["150", "7", "70"],
+            other => vec![other],
+        };
+        let found = index.candidates_spelled("a/5", Relation::Covers, spellings);
+        assert_eq!(Vec::from_iter(found), [7, 70, 150]);
     }
 
     #[test]

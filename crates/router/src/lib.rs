@@ -69,5 +69,5 @@ pub use strategy::{Affinity, Strategies, Strategy};
 /// Items for the other crates of this workspace. Like all hidden items, they may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::filter_index::{FilterIndex, Relation};
+    pub use crate::filter_index::{Candidates, FilterIndex, Relation};
 }
