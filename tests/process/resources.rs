@@ -12,5 +12,6 @@ mod long_filters;
 mod memory;
 mod open_files;
 mod overload;
+mod placeholders;
 mod slow_links;
 mod sockets;

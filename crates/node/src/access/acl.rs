@@ -9,7 +9,7 @@
 //! - A subscription is granted only if one allow rule covers every topic that it can match, or with
 //!   `auth.acl_wide_subscriptions` any of them. Denied topics are filtered out on delivery.
 //! - Results are not cached per topic. A check searches an index (`FilterIndex`), which
-//!   connections share except for the filters with `%u` or `%c` and the rules from `auth.http`.
+//!   connections share except for the rules from `auth.http` and merged short lists.
 
 mod audiences;
 mod compare;
@@ -17,17 +17,18 @@ mod compare;
 mod equivalence;
 mod history;
 mod list;
+mod placeholders;
 mod rights;
+mod templates;
 
 use std::cmp::Reverse;
 use std::iter::zip;
 use std::sync::Arc;
 
-use codec::TopicFilter;
-
 use self::audiences::Audiences;
 use self::list::{Effect, Matching, Position, Rule, RuleList};
-use crate::config::{AclDefault, AclRule, Permission, WideSubscriptions};
+use self::placeholders::Names;
+use crate::config::{AclDefault, AclRule, WideSubscriptions};
 
 pub(crate) use crate::config::{ClientRule, QosSet, RuleTopic};
 pub(crate) use compare::RightsChange;
@@ -37,6 +38,8 @@ pub(crate) use rights::{Grant, Rights};
 /// The number of lists that a connection shares with others. Its smaller lists are merged, so that a
 /// check does not become slower with each group of the client.
 const SHARED_LISTS_MAX: usize = 16;
+/// A list with more filters is never merged, because each connection would index them again.
+const MERGED_FILTERS_MAX: usize = 16;
 
 /// The ACL rules of a node in evaluation order, with the settings that affect their decisions.
 #[derive(Debug)]
@@ -129,19 +132,19 @@ pub(crate) struct Subject<'a> {
 }
 
 /// Returns the rules that apply to a client. The lists are ordered by their first rule.
-fn compile(acl: &Acl, subject: Subject<'_>) -> Box<[Arc<RuleList>]> {
+fn compile(acl: &Acl, subject: Subject<'_>, names: &Names) -> Box<[Arc<RuleList>]> {
     let mut own: Vec<Rule> = subject.rules.iter().enumerate().map(own_rule).collect();
     let mut lists = Vec::new();
     for audience in acl.audiences.of(subject) {
         lists.extend(audience.shared.iter().cloned());
-        own.extend(audience.templates.iter().map(|template| Rule {
-            filters: filters(template.effect.permission, &template.filters, subject),
-            ..*template
-        }));
+        for templates in &audience.templates {
+            lists.extend(templates.lists_for(names));
+        }
     }
     if lists.len() > SHARED_LISTS_MAX {
         lists.sort_by_key(|list| Reverse(list.filter_count()));
-        for list in lists.drain(SHARED_LISTS_MAX..) {
+        let long = lists.partition_point(|list| list.filter_count() > MERGED_FILTERS_MAX);
+        for list in lists.drain(long.max(SHARED_LISTS_MAX)..) {
             own.extend(list.rules().cloned());
         }
     }
@@ -169,69 +172,10 @@ fn own_rule((index, rule): (usize, &ClientRule)) -> Rule {
     }
 }
 
-fn has_placeholder(topic: &str) -> bool {
-    topic.contains("%u") || topic.contains("%c")
-}
-
-/// Returns the filters that topics with `%u` or `%c` stand for.
-fn filters(permission: Permission, topics: &[Box<str>], subject: Subject<'_>) -> Arc<[Box<str>]> {
-    let own = topics.iter().flat_map(|topic| {
-        let own = substituted(topic, subject);
-        // A name that starts with `$` must not reach `$SYS` or similar, unless the rule itself does.
-        let is_ordinary = own
-            .as_ref()
-            .is_some_and(|own| !own.starts_with('$') || topic.starts_with('$'));
-        match permission {
-            _ if is_ordinary => [own, None],
-            Permission::Allow => [None, None],
-            Permission::Deny => [own, Some(covering_filter(topic))],
-        }
-    });
-    own.flatten().collect()
-}
-
-/// Substitutes `%u` and `%c` in a filter. Returns `None` if a name is missing, or is not a literal
-/// topic level.
-fn substituted(topic: &str, subject: Subject<'_>) -> Option<Box<str>> {
-    let mut filter = String::with_capacity(topic.len());
-    let mut rest = topic;
-    // Use a single pass, because a name may contain the text "%c".
-    while let Some(at) = rest.find('%') {
-        let (before, from) = rest.split_at(at);
-        filter.push_str(before);
-        let name = if from.starts_with("%u") {
-            subject.user?
-        } else if from.starts_with("%c") {
-            subject.client_id
-        } else {
-            filter.push('%');
-            rest = from.strip_prefix('%').unwrap_or_default();
-            continue;
-        };
-        if name.is_empty() || name.contains(['+', '#', '/']) {
-            return None;
-        }
-        filter.push_str(name);
-        rest = from.get(2..).unwrap_or_default();
-    }
-    filter.push_str(rest);
-    TopicFilter::try_from(filter.as_str())
-        .is_ok()
-        .then(|| filter.into())
-}
-
-/// Returns a filter that covers every possible substitution of `%u` and `%c`.
-fn covering_filter(topic: &str) -> Box<str> {
-    let levels = topic.split('/');
-    let fixed = levels.take_while(|level| !has_placeholder(level));
-    let levels: Vec<&str> = fixed.chain(["#"]).collect();
-    levels.join("/").into()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Actions, Who};
+    use crate::config::{Actions, Permission, Who};
 
     pub(super) fn rule(
         permission: Permission,
@@ -290,40 +234,5 @@ mod tests {
         assert_eq!(kept(&before, &before.rules()[..1]), [false, true]);
         // Once the ACL has a rule, `allow_if_empty` no longer applies to any client.
         assert_eq!(kept(&empty, &[allow(user("x"), "x")]), [false; 2]);
-    }
-
-    #[test]
-    fn names_are_substituted_literally_or_not_at_all() {
-        let whole = |user, client_id| substituted("a/%u-%c/100%/#", subject(user, client_id));
-        assert_eq!(whole(Some("u"), "c").as_deref(), Some("a/u-c/100%/#"));
-        assert_eq!(whole(Some("%c"), "c").as_deref(), Some("a/%c-c/100%/#"));
-        assert_eq!(whole(Some("ü"), "c").as_deref(), Some("a/ü-c/100%/#"));
-        assert_eq!(whole(None, "c"), None);
-        for name in ["+", "#", "a/b", "", "x+"] {
-            assert_eq!(whole(Some(name), "c"), None, "{name}");
-            assert_eq!(whole(Some("u"), name), None, "{name}");
-        }
-    }
-
-    #[test]
-    fn a_name_with_a_leading_dollar_sign_is_denied_but_not_allowed() {
-        let of = |permission, topic: &str| {
-            filters(permission, &[Box::from(topic)], subject(Some("$SYS"), "c")).join(" ")
-        };
-        assert_eq!(of(Permission::Allow, "%u/#"), "");
-        assert_eq!(of(Permission::Deny, "%u/#"), "$SYS/# #");
-        assert_eq!(of(Permission::Allow, "$SYS/%u"), "$SYS/$SYS");
-    }
-
-    #[test]
-    fn the_covering_filter_ends_before_the_first_placeholder() {
-        for (topic, expected) in [
-            ("a/%u/b", "a/#"),
-            ("%c", "#"),
-            ("a/b/x-%u", "a/b/#"),
-            ("a/+/%c/#", "a/+/#"),
-        ] {
-            assert_eq!(&*covering_filter(topic), expected);
-        }
     }
 }

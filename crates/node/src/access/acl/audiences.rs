@@ -7,7 +7,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::list::{Effect, Matching, Position, Rule, RuleList};
-use super::{Acl, Subject, has_placeholder};
+use super::placeholders::has_placeholder;
+use super::templates::Templates;
+use super::{Acl, Subject};
 use crate::base::pattern::matches_pattern;
 use crate::config::{AclRule, QosSet, Who};
 
@@ -16,10 +18,10 @@ use crate::config::{AclRule, QosSet, Who};
 pub(super) struct Audience {
     /// The index of each rule in the ACL.
     indexes: Box<[usize]>,
-    /// The filters without `%u` and `%c`, which all clients share.
+    /// The filters without `%u` and `%c`.
     pub(super) shared: Vec<Arc<RuleList>>,
-    /// The other filters, before their substitution.
-    pub(super) templates: Vec<Rule>,
+    /// The other filters.
+    pub(super) templates: Vec<Templates>,
 }
 
 /// All audiences of an ACL.
@@ -112,12 +114,12 @@ impl Audience {
     fn new(rules: &[(usize, &AclRule)]) -> Self {
         let (mut shared, mut templates) = (Vec::new(), Vec::new());
         for &(index, rule) in rules {
-            let with_filters = |filters| Rule {
+            let with_filters = |matching, filters| Rule {
                 position: Position::General(index),
                 effect: Effect {
                     permission: rule.permission,
                     actions: rule.actions,
-                    matching: Matching::Filter,
+                    matching,
                     qos: QosSet::ALL,
                     retain: None,
                 },
@@ -129,16 +131,16 @@ impl Audience {
                     .iter()
                     .cloned()
                     .partition(|topic| has_placeholder(topic));
-                templates.push(with_filters(variable.into()));
-                shared.push(with_filters(fixed.into()));
+                templates.push(with_filters(Matching::Template, variable.into()));
+                shared.push(with_filters(Matching::Filter, fixed.into()));
             } else {
-                shared.push(with_filters(Arc::clone(&rule.topics)));
+                shared.push(with_filters(Matching::Filter, Arc::clone(&rule.topics)));
             }
         }
         Self {
             indexes: rules.iter().map(|(index, _)| *index).collect(),
             shared: RuleList::group(shared),
-            templates,
+            templates: Templates::group(&templates),
         }
     }
 }

@@ -3,6 +3,8 @@
 //! Rules divide the topics into regions, which are intersections of their filters. One sample topic
 //! is checked for each intersection of a changed filter with at most one other filter.
 
+use std::borrow::Cow;
+
 use codec::{Qos, TopicFilter, TopicName};
 use router::internal::Relation;
 use router::overlap;
@@ -15,14 +17,14 @@ const ANY_LEVEL: &str = "\u{fffd}";
 /// The number of levels that stand for `#`, so that no filter without `#` is likely to match.
 const ANY_DEPTH: usize = 32;
 
-/// The permissions of one client before and after a change.
+/// The permissions of one client before and after a change that leaves its names as they are.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RightsChange<'a> {
     pub(crate) before: &'a Rights,
     pub(crate) after: &'a Rights,
 }
 
-impl RightsChange<'_> {
+impl<'a> RightsChange<'a> {
     /// Returns whether the client loses the right to publish to or receive any topic.
     pub(crate) fn restricts(self) -> bool {
         self.regions().any(|region| {
@@ -73,21 +75,30 @@ impl RightsChange<'_> {
             .zip(new.clone().rev())
             .take_while(same)
             .count();
-        let changed = old.rev().skip(end).chain(new.rev().skip(end));
-        let changed: Vec<&Rule> = changed.copied().collect();
-        let changed = changed
-            .into_iter()
-            .flat_map(|rule| rule.filters.iter().map(|filter| &**filter));
+        let old = Vec::from_iter(old.rev().skip(end).map(|rule| (*rule, self.before)));
+        let new = Vec::from_iter(new.rev().skip(end).map(|rule| (*rule, self.after)));
+        let changed = old.into_iter().chain(new);
+        let changed = changed.flat_map(|(rule, rights)| rule.filters_for(&rights.names));
         let has_other_default = self.before.are_limited() != self.after.are_limited();
         let defaults = ["#", "$SYS/#"]
             .into_iter()
             .filter(move |_| has_other_default);
-        defaults.chain(changed).flat_map(move |changed| {
-            let lists = self.before.lists().chain(self.after.lists());
-            let others = lists.flat_map(move |list| list.candidates(changed, Relation::Overlaps));
-            let parts = others.filter_map(move |(_, other)| intersection(changed, other));
-            [changed.to_owned()].into_iter().chain(parts)
-        })
+        let changed = defaults.map(Cow::Borrowed).chain(changed);
+        changed.flat_map(move |changed| self.parts(changed))
+    }
+
+    /// Returns a filter, and its intersection with each filter of the client.
+    fn parts(self, filter: Cow<'a, str>) -> impl Iterator<Item = String> {
+        let mut searches = Vec::new();
+        for rights in [self.before, self.after] {
+            for list in rights.lists() {
+                searches.push(list.candidates(&filter, &rights.names, Relation::Overlaps));
+            }
+        }
+        let whole = filter.clone().into_owned();
+        let others = searches.into_iter().flatten();
+        let parts = others.filter_map(move |(_, other)| intersection(&filter, &other));
+        [whole].into_iter().chain(parts)
     }
 }
 

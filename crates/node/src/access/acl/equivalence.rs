@@ -7,11 +7,13 @@ use proptest::sample::select;
 use router::{covers, overlap};
 
 use super::list::{Matching, Position, Rule};
-use super::{Acl, Grant, Rights, Subject, filters, has_placeholder, own_rule};
+use super::placeholders::{Names, has_placeholder};
+use super::templates::covering_filter;
+use super::{Acl, Grant, Rights, Subject, own_rule};
 use crate::base::pattern::matches_pattern;
 use crate::config::Permission::{Allow, Deny};
 use crate::config::{
-    AclDefault, AclRule, Actions, ClientRule, QosSet, RuleTopic, Who, WideSubscriptions,
+    AclDefault, AclRule, Actions, ClientRule, Permission, QosSet, RuleTopic, Who, WideSubscriptions,
 };
 
 const LEVELS: [Qos; 3] = [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce];
@@ -54,7 +56,7 @@ impl Naive {
                 ));
                 compiled.position = Position::General(index);
                 if has_placeholder(topic) {
-                    compiled.filters = filters(rule.permission, &compiled.filters, subject);
+                    compiled.filters = substitute(rule.permission, topic, subject).into();
                 }
                 rules.push(compiled);
             }
@@ -119,9 +121,22 @@ impl Naive {
     }
 }
 
+/// Returns the filters that a template stands for.
+fn substitute(permission: Permission, template: &str, subject: Subject<'_>) -> Vec<Box<str>> {
+    let own = Names::of(subject).substitute(template);
+    let mut filters = Vec::from_iter(own.map(Box::<str>::from));
+    let is_ordinary = |own: &str| !own.starts_with('$') || template.starts_with('$');
+    match permission {
+        _ if filters.iter().any(|own| is_ordinary(own)) => {}
+        Allow => filters.clear(),
+        Deny => filters.push(covering_filter(template)),
+    }
+    filters
+}
+
 fn decides(rule: &Rule, wanted: &str) -> bool {
     match rule.effect.matching {
-        Matching::Filter => reaches(rule, wanted),
+        Matching::Filter | Matching::Template => reaches(rule, wanted),
         Matching::Exact => rule.filters.iter().any(|own| **own == *wanted),
     }
 }
@@ -166,7 +181,12 @@ fn acl_rule() -> impl Strategy<Value = AclRule> {
         "[g-j]".prop_map(Who::Group),
     ];
     let count = prop_oneof![8 => 1..4_usize, 1 => 10..90_usize];
-    let topics = count.prop_flat_map(|count| vec(filter(&["%u", "%c"]), count));
+    let placeholders = select(vec![
+        &["%u", "%c"][..],
+        &["%c"; 8],
+        &["%u", "a%c", "%cb", "%u%c", "$%c"],
+    ]);
+    let topics = (count, placeholders).prop_flat_map(|(count, levels)| vec(filter(levels), count));
     (who, select(vec![Allow, Deny]), actions(), topics).prop_map(
         |(who, permission, actions, topics)| AclRule {
             who,
@@ -229,9 +249,9 @@ proptest! {
         own in vec(client_rule(), 0..30),
         wide in select(vec![WideSubscriptions::Reject, WideSubscriptions::Filter]),
         user in prop::option::of(select(vec!["a", "ab", "äb", "$s", "a/b"])),
-        client_id in select(vec!["a", "b", "ab", "$s", "+"]),
+        client_id in select(vec!["a", "b", "ab", "s", "$s", "+", "%c"]),
         groups in vec("[g-j]", 0..6),
-        filters in vec(filter(&[]), 40),
+        filters in vec(filter(&["ab", "aa", "%c"]), 40),
     ) {
         let subject = Subject { user, client_id, groups: &groups, rules: &own };
         compare(&Acl::new(rules, AclDefault::Deny, wide), subject, &filters);

@@ -1,12 +1,14 @@
 //! Indexed lists of ACL rules. The rules of one list have the same effect, so a check needs only the
 //! first one that matches.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use router::internal::{FilterIndex, Relation};
 use router::{covers, overlap};
 use sha2::{Digest as _, Sha256};
 
+use super::placeholders::{Names, VariableLevels, has_placeholder};
 use crate::config::{Actions, Permission, QosSet};
 
 /// The place of a rule in the order of evaluation.
@@ -33,16 +35,36 @@ pub(super) struct Effect {
 pub(super) enum Matching {
     /// As topic filters.
     Filter,
+    /// As topic filters, once their `%u` and `%c` are substituted.
+    Template,
     /// As plain text.
     Exact,
 }
 
-/// A rule whose `%u` and `%c` are substituted.
+/// A rule, or those of its filters that are compared in the same way.
 #[derive(Clone, Debug)]
 pub(super) struct Rule {
     pub(super) position: Position,
     pub(super) effect: Effect,
     pub(super) filters: Arc<[Box<str>]>,
+}
+
+impl Rule {
+    /// Returns the filters that the rule has for a client.
+    pub(super) fn filters_for<'a>(
+        &'a self,
+        names: &'a Names,
+    ) -> impl Iterator<Item = Cow<'a, str>> {
+        let filters = self.filters.iter();
+        filters.filter_map(|filter| self.resolve(filter, names))
+    }
+
+    fn resolve<'a>(&self, filter: &'a str, names: &Names) -> Option<Cow<'a, str>> {
+        match self.effect.matching {
+            Matching::Template => names.substitute(filter).map(Cow::Owned),
+            Matching::Filter | Matching::Exact => Some(Cow::Borrowed(filter)),
+        }
+    }
 }
 
 /// Rules with the same effect, in order.
@@ -52,6 +74,8 @@ pub(super) struct RuleList {
     /// Each rule, after the number of filters that precede it in the list.
     rules: Box<[(usize, Rule)]>,
     index: FilterIndex,
+    /// Set for a list of templates.
+    variable_levels: Option<VariableLevels>,
     /// Identifies the filters of each rule, regardless of its position.
     digest: [u8; 32],
 }
@@ -83,9 +107,11 @@ impl RuleList {
         }
         let filters = numbered.iter().flat_map(|(_, rule)| &*rule.filters);
         let filters: Vec<&str> = filters.map(|filter| &**filter).collect();
+        let has_templates = effect.matching == Matching::Template;
         Self {
             effect,
             index: FilterIndex::new(&filters),
+            variable_levels: has_templates.then(|| VariableLevels::of(&filters)),
             rules: numbered.into(),
             digest: digest.finalize().into(),
         }
@@ -112,50 +138,64 @@ impl RuleList {
     }
 
     /// Returns the first rule that decides on a topic, or on a whole filter.
-    pub(super) fn first_covering(&self, wanted: &str) -> Option<Position> {
+    pub(super) fn first_covering(&self, wanted: &str, names: &Names) -> Option<Position> {
         match self.effect.matching {
-            Matching::Filter => self.first_reaching(wanted),
-            Matching::Exact => self.first(wanted, Relation::Covers, |own| own == wanted),
+            Matching::Filter | Matching::Template => self.first_reaching(wanted, names),
+            Matching::Exact => self.first(wanted, names, Relation::Covers, |own| own == wanted),
         }
     }
 
     /// Returns the first rule with a filter whose subscription receives all of `wanted`.
-    pub(super) fn first_reaching(&self, wanted: &str) -> Option<Position> {
-        self.first(wanted, Relation::Covers, |own| covers(own, wanted))
+    pub(super) fn first_reaching(&self, wanted: &str, names: &Names) -> Option<Position> {
+        self.first(wanted, names, Relation::Covers, |own| covers(own, wanted))
     }
 
     /// Returns the first rule that decides on some topic of `wanted`.
-    pub(super) fn first_overlapping(&self, wanted: &str) -> Option<Position> {
-        self.first(wanted, Relation::Overlaps, |own| {
-            let names_topics =
-                self.effect.matching == Matching::Filter || !own.contains(['+', '#']);
+    pub(super) fn first_overlapping(&self, wanted: &str, names: &Names) -> Option<Position> {
+        self.first(wanted, names, Relation::Overlaps, |own| {
+            let names_topics = self.effect.matching != Matching::Exact || !own.contains(['+', '#']);
             names_topics && overlap(own, wanted)
         })
     }
 
     /// Returns the filters that may have `relation` to `wanted`, in order.
-    pub(super) fn candidates(
-        &self,
+    pub(super) fn candidates<'a>(
+        &'a self,
         wanted: &str,
+        names: &'a Names,
         relation: Relation,
-    ) -> impl Iterator<Item = (Position, &str)> {
-        self.index
-            .candidates(wanted, relation)
-            .filter_map(|number| {
-                let after = self.rules.partition_point(|(before, _)| *before <= number);
-                let (before, rule) = self.rules.get(after.checked_sub(1)?)?;
-                Some((rule.position, &**rule.filters.get(number - before)?))
-            })
+    ) -> impl Iterator<Item = (Position, Cow<'a, str>)> + use<'a> {
+        let spellings = |level| self.spellings(level, names);
+        let numbers = self.index.candidates_spelled(wanted, relation, spellings);
+        numbers.filter_map(|number| {
+            let after = self.rules.partition_point(|(before, _)| *before <= number);
+            let (before, rule) = self.rules.get(after.checked_sub(1)?)?;
+            let filter = rule.resolve(rule.filters.get(number - before)?, names)?;
+            Some((rule.position, filter))
+        })
+    }
+
+    /// Returns the ways in which the filters of this list can write a literal level.
+    fn spellings<'a>(&'a self, level: &'a str, names: &Names) -> Vec<&'a str> {
+        let Some(variable_levels) = &self.variable_levels else {
+            return vec![level];
+        };
+        let mut spellings = variable_levels.standing_for(level, names);
+        if !has_placeholder(level) {
+            spellings.push(level);
+        }
+        spellings
     }
 
     fn first(
         &self,
         wanted: &str,
+        names: &Names,
         relation: Relation,
         is_match: impl Fn(&str) -> bool,
     ) -> Option<Position> {
         let (position, _) = self
-            .candidates(wanted, relation)
+            .candidates(wanted, names, relation)
             .find(|(_, own)| is_match(own))?;
         Some(position)
     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use codec::{Qos, TopicFilter, TopicName, Will};
 
-use super::list::{Effect, Position, RuleList};
+use super::list::{Effect, Matching, Position, RuleList};
+use super::placeholders::Names;
 use super::{Acl, Subject, compile};
 use crate::config::{AclRule, Actions, Permission, RuleText, WideSubscriptions};
 
@@ -17,6 +18,8 @@ const EXPLAINED_TOPICS_MAX: usize = 64;
 pub(crate) struct Rights {
     /// `None` allows everything.
     lists: Option<Box<[Arc<RuleList>]>>,
+    /// What `%u` and `%c` stand for, if a list has templates.
+    pub(super) names: Names,
     wide_subscriptions: WideSubscriptions,
 }
 
@@ -42,6 +45,7 @@ impl Rights {
     /// Permissions without any limit.
     pub(crate) const ALL: Self = Self {
         lists: None,
+        names: Names::NONE,
         wide_subscriptions: WideSubscriptions::Reject,
     };
 
@@ -50,8 +54,14 @@ impl Rights {
         if acl.allows_everything() && subject.rules.is_empty() {
             return Self::ALL;
         }
+        let names = Names::of(subject);
+        let lists = compile(acl, subject, &names);
+        let has_templates = lists
+            .iter()
+            .any(|list| list.effect.matching == Matching::Template);
         Self {
-            lists: Some(compile(acl, subject)),
+            lists: Some(lists),
+            names: if has_templates { names } else { Names::NONE },
             wide_subscriptions: acl.wide_subscriptions,
         }
     }
@@ -68,7 +78,9 @@ impl Rights {
                 && effect.qos.contains(qos)
                 && effect.retain.is_none_or(|wanted| wanted == retain)
         };
-        let first = self.first(applies, |list| list.first_covering(topic.as_str()));
+        let first = self.first(applies, |list| {
+            list.first_covering(topic.as_str(), &self.names)
+        });
         !self.are_limited()
             || first.is_some_and(|(_, list)| list.effect.permission == Permission::Allow)
     }
@@ -86,8 +98,8 @@ impl Rights {
             [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce].map(|qos| (qos, None));
         for list in self.lists().filter(|list| list.effect.actions.subscribe) {
             let found = match list.effect.permission {
-                Permission::Allow => list.first_reaching(topic.as_str()),
-                Permission::Deny => list.first_covering(topic.as_str()),
+                Permission::Allow => list.first_reaching(topic.as_str(), &self.names),
+                Permission::Deny => list.first_covering(topic.as_str(), &self.names),
             };
             let Some(position) = found else { continue };
             for (qos, first) in &mut firsts {
@@ -134,8 +146,8 @@ impl Rights {
         };
         let (position, list) = self.first(denies, |list| match shared {
             // A shared subscription is rejected if any part of it is denied.
-            Some((_, filter)) => list.first_overlapping(filter),
-            None => list.first_covering(topic),
+            Some((_, filter)) => list.first_overlapping(filter, &self.names),
+            None => list.first_covering(topic, &self.names),
         })?;
         Some(Denial { list, position })
     }
@@ -149,11 +161,13 @@ impl Rights {
             return Grant::Full;
         }
         let applies = |effect: &Effect| effect.actions.subscribe && effect.qos.contains(qos);
-        let decisive = self.first(applies, |list| list.first_covering(filter));
+        let decisive = self.first(applies, |list| list.first_covering(filter, &self.names));
         let has_earlier_part = |permission| {
             let has_permission =
                 |effect: &Effect| applies(effect) && effect.permission == permission;
-            let part = self.first(has_permission, |list| list.first_overlapping(filter));
+            let part = self.first(has_permission, |list| {
+                list.first_overlapping(filter, &self.names)
+            });
             part.is_some_and(|(part, _)| decisive.is_none_or(|(whole, _)| part < whole))
         };
         if decisive.is_some_and(|(_, list)| list.effect.permission == Permission::Allow) {
@@ -205,6 +219,7 @@ impl PartialEq for Rights {
         self.are_limited() == other.are_limited()
             && self.wide_subscriptions == other.wide_subscriptions
             && self.lists().map(RuleList::content).eq(contents)
+            && self.names == other.names
             && self.interleaving() == other.interleaving()
     }
 }
@@ -247,8 +262,11 @@ impl Acl {
 
 #[cfg(test)]
 mod tests {
+    use router::internal::Relation;
+
     use super::*;
     use crate::access::acl::tests::{rights, rule, subject};
+    use crate::access::acl::{MERGED_FILTERS_MAX, SHARED_LISTS_MAX};
     use crate::config::{ClientRule, RuleTopic, Who};
 
     fn topic(text: &str) -> TopicName {
@@ -467,7 +485,7 @@ mod tests {
                 ..subject(None, "a")
             },
         );
-        assert_eq!(member.lists().count(), super::super::SHARED_LISTS_MAX + 2);
+        assert_eq!(member.lists().count(), SHARED_LISTS_MAX + 1);
         assert!(names.iter().all(|name| grant(&member, name) == Grant::Full));
         let other = Rights::new(&acl, subject(None, "b"));
         let long = other
@@ -475,5 +493,61 @@ mod tests {
             .find(|list| list.filter_count() == 100)
             .unwrap();
         assert!(member.lists().any(|list| std::ptr::eq(list, long)));
+    }
+
+    #[test]
+    fn clients_share_every_list_that_is_not_short() {
+        let groups = Vec::from_iter((0..2 * SHARED_LISTS_MAX).map(|number| number.to_string()));
+        for last_level in ["fixed", "%c", "x-%u"] {
+            let shared_lists = |filters: usize| {
+                let of_group = |name: &String| {
+                    let topics = (0..filters).map(|number| format!("{name}/{number}/{last_level}"));
+                    AclRule {
+                        topics: topics.map(Box::from).collect(),
+                        ..rule(Allow, Who::Group(name.clone()), "s", &[])
+                    }
+                };
+                let acl = Acl::of(groups.iter().map(of_group).collect());
+                let [one, other] = ["a", "b"].map(|name| {
+                    let member = Subject {
+                        groups: &groups,
+                        ..subject(Some(name), name)
+                    };
+                    Rights::new(&acl, member)
+                });
+                let pairs = one.lists().zip(other.lists());
+                pairs
+                    .filter(|(one, other)| std::ptr::eq(*one, *other))
+                    .count()
+            };
+            assert_eq!(shared_lists(MERGED_FILTERS_MAX), SHARED_LISTS_MAX);
+            assert_eq!(shared_lists(MERGED_FILTERS_MAX + 1), groups.len());
+        }
+    }
+
+    #[test]
+    fn a_check_substitutes_only_the_templates_that_match() {
+        for (pattern, topic) in [
+            ("site/N/%c", "site/700/c1"),
+            ("%c/N", "c1/700"),
+            ("x/N-%c", "x/700-c1"),
+            ("x/%u.%c.N", "x/alice.c1.700"),
+        ] {
+            let topics = (0..1_000).map(|number| pattern.replace('N', &number.to_string()));
+            let rule = AclRule {
+                topics: topics.map(Box::from).collect(),
+                ..rule(Allow, Who::All, "s", &[])
+            };
+            let rights = rights(&[rule], Some("alice"), &[]);
+            let candidates = |wanted| {
+                let list = rights.lists().next().unwrap();
+                let found = list.candidates(wanted, &rights.names, Relation::Overlaps);
+                Vec::from_iter(found.map(|(_, filter)| filter.into_owned()))
+            };
+            assert_eq!(candidates(topic), [topic]);
+            for wanted in ["+/+/other", "+/+/%c", "other/+", "%c/+"] {
+                assert!(candidates(wanted).is_empty(), "{pattern} {wanted}");
+            }
+        }
     }
 }
