@@ -12,6 +12,7 @@ use std::time::Duration;
 use codec::{Qos, Timestamp};
 use raft_store::model::command;
 use raft_store::{Command, DueWill, Epoch, Machine, Response, Shard, ShardId};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout_at};
 
 use crate::access::will_author::{self, WillDenied};
@@ -21,6 +22,7 @@ use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::outbox_targets::{incarnations, shared_targets};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::GroupTarget;
+use crate::delivery::turn::Turn;
 use crate::jobs::Jobs;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count::losses::{self, Direction, Loss};
@@ -108,7 +110,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
     let count = batch_len(due.iter().map(|will| memory_bytes(cluster, will)));
     let is_full = count < due.len() || count == BATCH_MAX;
     due.truncate(count);
-    let (due, denied) = authorize(jobs, due);
+    let (due, denied) = authorize(jobs, due).await;
     let stored = store_retained(jobs, &due).await;
     // Match under the lease, so that the table has every acknowledged subscription (G5).
     let Some(local) = cluster.serving() else {
@@ -187,11 +189,17 @@ fn remove_queues(routes: &mut Routes, qos: Qos) -> bool {
 }
 
 /// Splits wills into those that are still authorized, and those that are not.
-fn authorize(jobs: &Jobs, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, WillDenied)>) {
+async fn authorize(jobs: &Jobs, due: Vec<DueWill>) -> (Vec<DueWill>, Vec<(DueWill, WillDenied)>) {
     let policy = jobs.cluster.access();
     let check = jobs.authentication.will_check(&policy);
     let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+    let mut turn = Turn::start();
     for will in due {
+        // A batch that delayed the heartbeats would lose the lease, and so would each retry.
+        if turn.has_ended() {
+            yield_now().await;
+            turn = Turn::start();
+        }
         match will
             .presence
             .as_ref()
