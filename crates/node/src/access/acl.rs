@@ -9,7 +9,8 @@
 //! - A subscription is granted only if one allow rule covers every topic that it can match, or with
 //!   `auth.acl_wide_subscriptions` any of them. Denied topics are filtered out on delivery.
 //! - Results are not cached per topic. A check searches an index (`FilterIndex`), which
-//!   connections share except for the rules from `auth.http` and merged short lists.
+//!   connections share except for the rules from `auth.http`, and the lists that are merged for a
+//!   client with many groups.
 
 mod audiences;
 mod compare;
@@ -38,8 +39,6 @@ pub(crate) use rights::{Grant, Rights};
 /// The number of lists that a connection shares with others. Its smaller lists are merged, so that a
 /// check does not become slower with each group of the client.
 const SHARED_LISTS_MAX: usize = 16;
-/// A list with more filters is never merged, because each connection would index them again.
-const MERGED_FILTERS_MAX: usize = 16;
 
 /// The ACL rules of a node in evaluation order, with the settings that affect their decisions.
 #[derive(Debug)]
@@ -143,8 +142,7 @@ fn compile(acl: &Acl, subject: Subject<'_>, names: &Names) -> Box<[Arc<RuleList>
     }
     if lists.len() > SHARED_LISTS_MAX {
         lists.sort_by_key(|list| Reverse(list.filter_count()));
-        let long = lists.partition_point(|list| list.filter_count() > MERGED_FILTERS_MAX);
-        for list in lists.drain(long.max(SHARED_LISTS_MAX)..) {
+        for list in lists.drain(SHARED_LISTS_MAX..) {
             own.extend(list.rules().cloned());
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use codec::TopicName;
 use tokio::time::Instant;
 
+use super::placeholders::Names;
 use super::{Acl, Rights, Subject};
 
 /// The maximum number of earlier ACLs. Older ones become unknown.
@@ -79,7 +80,9 @@ impl AclHistory {
     /// Compiles the rights that a client has had within `grace`.
     pub(crate) fn rights(&self, subject: Subject<'_>, grace: Duration) -> EarlierRights {
         let earlier = self.earlier.iter().filter(|(at, _)| at.elapsed() < grace);
-        let earlier = earlier.map(|(at, acl)| (*at + grace, Rights::new(acl, subject)));
+        let names = Names::of(subject);
+        let earlier =
+            earlier.map(|(at, acl)| (*at + grace, Rights::with_names(acl, subject, &names)));
         let mut rights: Vec<_> = earlier.collect();
         rights.sort_by_key(|(until, _)| std::cmp::Reverse(*until));
         rights.dedup_by(|(_, older), (_, newer)| older == newer);
@@ -113,6 +116,7 @@ impl EarlierRights {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::access::acl::placeholders::Placeholder;
     use crate::access::acl::tests::{rule, subject};
     use crate::config::{Permission, Who};
 
@@ -168,5 +172,21 @@ mod tests {
             withholding(&history, "a"),
             Some(Withholding::Unknown { until })
         );
+    }
+
+    #[test]
+    fn the_earlier_rights_of_a_client_share_the_names_that_they_use() {
+        let (mut history, grace) = (AclHistory::new(), Duration::from_secs(600));
+        for topic in ["a/%c", "b/%c"] {
+            let rules = vec![rule(Permission::Allow, Who::All, "s", &[topic])];
+            history.record(&Arc::new(Acl::of(rules)), grace);
+        }
+        let earlier = history.rights(subject(Some("user"), "client"), grace);
+        let [(_, one), (_, other)] = &earlier.rights[..] else {
+            panic!("{earlier:?}");
+        };
+        let [first, second] = [one, other].map(|it| it.names.get(Placeholder::ClientId).unwrap());
+        assert!(std::ptr::eq(first, second));
+        assert_eq!(one.names.get(Placeholder::User), None);
     }
 }

@@ -8,7 +8,7 @@ use router::internal::{FilterIndex, Relation};
 use router::{covers, overlap};
 use sha2::{Digest as _, Sha256};
 
-use super::placeholders::{Names, VariableLevels, has_placeholder};
+use super::placeholders::{Names, Placeholder, VariableLevels, has_placeholder};
 use crate::config::{Actions, Permission, QosSet};
 
 /// The place of a rule in the order of evaluation.
@@ -124,6 +124,12 @@ impl RuleList {
 
     pub(super) fn rules(&self) -> impl ExactSizeIterator<Item = &Rule> {
         self.rules.iter().map(|(_, rule)| rule)
+    }
+
+    /// Returns whether a template of the list contains `placeholder`.
+    pub(super) fn uses(&self, placeholder: Placeholder) -> bool {
+        let levels = self.variable_levels.as_ref();
+        levels.is_some_and(|levels| levels.placeholders.contains(&placeholder))
     }
 
     pub(super) fn filter_count(&self) -> usize {

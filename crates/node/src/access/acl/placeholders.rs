@@ -3,6 +3,8 @@
 //! Templates are indexed as they are written. A check therefore asks which of their levels stand for
 //! the levels of its topic, and substitutes only the templates that the index returns.
 
+use std::sync::Arc;
+
 use super::Subject;
 
 /// The part of a template that stands for a name.
@@ -35,8 +37,8 @@ pub(super) fn has_placeholder(text: &str) -> bool {
 /// The names of one client. A name that is not a literal topic level counts as missing.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Names {
-    user: Option<Box<str>>,
-    client_id: Option<Box<str>>,
+    user: Option<Arc<str>>,
+    client_id: Option<Arc<str>>,
 }
 
 impl Names {
@@ -48,8 +50,19 @@ impl Names {
     pub(super) fn of(subject: Subject<'_>) -> Self {
         let is_level = |name: &&str| !name.is_empty() && !name.contains(['+', '#', '/', '\0']);
         Self {
-            user: subject.user.filter(is_level).map(Box::from),
-            client_id: Some(subject.client_id).filter(is_level).map(Box::from),
+            user: subject.user.filter(is_level).map(Arc::from),
+            client_id: Some(subject.client_id).filter(is_level).map(Arc::from),
+        }
+    }
+
+    /// Returns the names that `is_used` accepts, without copying their text.
+    pub(super) fn select(&self, is_used: impl Fn(Placeholder) -> bool) -> Self {
+        Self {
+            user: self.user.clone().filter(|_| is_used(Placeholder::User)),
+            client_id: self
+                .client_id
+                .clone()
+                .filter(|_| is_used(Placeholder::ClientId)),
         }
     }
 
@@ -81,9 +94,14 @@ impl Names {
     }
 }
 
-/// The levels of a list of templates that contain a placeholder, sorted and without duplicates.
+/// The levels of a list of templates that contain a placeholder.
 #[derive(Debug)]
-pub(super) struct VariableLevels(Box<[Box<str>]>);
+pub(super) struct VariableLevels {
+    /// Sorted, and without duplicates.
+    levels: Box<[Box<str>]>,
+    /// The placeholders that occur in them.
+    pub(super) placeholders: Vec<Placeholder>,
+}
 
 /// The variable levels that start with the same text.
 #[derive(Clone, Copy)]
@@ -99,14 +117,19 @@ impl VariableLevels {
         let mut levels: Vec<&str> = levels.filter(|level| has_placeholder(level)).collect();
         levels.sort_unstable();
         levels.dedup();
-        Self(levels.into_iter().map(Box::from).collect())
+        let mut placeholders = Vec::from(Placeholder::ALL);
+        placeholders.retain(|it| levels.iter().any(|level| level.contains(it.text())));
+        Self {
+            levels: levels.into_iter().map(Box::from).collect(),
+            placeholders,
+        }
     }
 
     /// Returns the levels that stand for `wanted`. The search treats the sorted levels as a prefix
     /// tree, and follows each reading of `wanted` as literal text and names that the tree has.
     pub(super) fn standing_for(&self, wanted: &str, names: &Names) -> Vec<&str> {
         let root = Branch {
-            levels: &self.0,
+            levels: &self.levels,
             common_bytes: 0,
         };
         let mut found = Vec::new();
@@ -211,7 +234,7 @@ mod tests {
             let levels = VariableLevels::of(&Vec::from_iter(templates.iter().map(String::as_str)));
             let substituted = templates.iter().filter_map(|it| names.substitute(it));
             for wanted in substituted.chain(others) {
-                let mut expected = Vec::from_iter(levels.0.iter().map(|level| &**level));
+                let mut expected = Vec::from_iter(levels.levels.iter().map(|level| &**level));
                 expected.retain(|level| names.substitute(level).as_ref() == Some(&wanted));
                 let mut found = levels.standing_for(&wanted, &names);
                 found.sort_unstable();

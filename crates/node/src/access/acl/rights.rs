@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use codec::{Qos, TopicFilter, TopicName, Will};
 
-use super::list::{Effect, Matching, Position, RuleList};
+use super::list::{Effect, Position, RuleList};
 use super::placeholders::Names;
 use super::{Acl, Subject, compile};
 use crate::config::{AclRule, Actions, Permission, RuleText, WideSubscriptions};
@@ -18,7 +18,7 @@ const EXPLAINED_TOPICS_MAX: usize = 64;
 pub(crate) struct Rights {
     /// `None` allows everything.
     lists: Option<Box<[Arc<RuleList>]>>,
-    /// What `%u` and `%c` stand for, if a list has templates.
+    /// What `%u` and `%c` stand for, as far as the lists use them.
     pub(super) names: Names,
     wide_subscriptions: WideSubscriptions,
 }
@@ -51,17 +51,18 @@ impl Rights {
 
     /// Compiles the rules that apply to one client.
     pub(crate) fn new(acl: &Acl, subject: Subject<'_>) -> Self {
+        Self::with_names(acl, subject, &Names::of(subject))
+    }
+
+    /// Like [`Self::new`], but shares the names of the client with its other rights.
+    pub(super) fn with_names(acl: &Acl, subject: Subject<'_>, names: &Names) -> Self {
         if acl.allows_everything() && subject.rules.is_empty() {
             return Self::ALL;
         }
-        let names = Names::of(subject);
-        let lists = compile(acl, subject, &names);
-        let has_templates = lists
-            .iter()
-            .any(|list| list.effect.matching == Matching::Template);
+        let lists = compile(acl, subject, names);
         Self {
+            names: names.select(|placeholder| lists.iter().any(|list| list.uses(placeholder))),
             lists: Some(lists),
-            names: if has_templates { names } else { Names::NONE },
             wide_subscriptions: acl.wide_subscriptions,
         }
     }
@@ -265,8 +266,8 @@ mod tests {
     use router::internal::Relation;
 
     use super::*;
+    use crate::access::acl::SHARED_LISTS_MAX;
     use crate::access::acl::tests::{rights, rule, subject};
-    use crate::access::acl::{MERGED_FILTERS_MAX, SHARED_LISTS_MAX};
     use crate::config::{ClientRule, RuleTopic, Who};
 
     fn topic(text: &str) -> TopicName {
@@ -496,33 +497,16 @@ mod tests {
     }
 
     #[test]
-    fn clients_share_every_list_that_is_not_short() {
-        let groups = Vec::from_iter((0..2 * SHARED_LISTS_MAX).map(|number| number.to_string()));
-        for last_level in ["fixed", "%c", "x-%u"] {
-            let shared_lists = |filters: usize| {
-                let of_group = |name: &String| {
-                    let topics = (0..filters).map(|number| format!("{name}/{number}/{last_level}"));
-                    AclRule {
-                        topics: topics.map(Box::from).collect(),
-                        ..rule(Allow, Who::Group(name.clone()), "s", &[])
-                    }
-                };
-                let acl = Acl::of(groups.iter().map(of_group).collect());
-                let [one, other] = ["a", "b"].map(|name| {
-                    let member = Subject {
-                        groups: &groups,
-                        ..subject(Some(name), name)
-                    };
-                    Rights::new(&acl, member)
-                });
-                let pairs = one.lists().zip(other.lists());
-                pairs
-                    .filter(|(one, other)| std::ptr::eq(*one, *other))
-                    .count()
-            };
-            assert_eq!(shared_lists(MERGED_FILTERS_MAX), SHARED_LISTS_MAX);
-            assert_eq!(shared_lists(MERGED_FILTERS_MAX + 1), groups.len());
-        }
+    fn clients_share_their_templates() {
+        let acl = Acl::of(vec![rule(Allow, Who::All, "s", &["a/%c", "b/x-%u"])]);
+        let [one, other] = ["a", "b"].map(|name| Rights::new(&acl, subject(Some(name), name)));
+        let pairs = one.lists().zip(other.lists());
+        assert_eq!(
+            pairs
+                .filter(|(one, other)| std::ptr::eq(*one, *other))
+                .count(),
+            2
+        );
     }
 
     #[test]
