@@ -201,7 +201,8 @@ pub struct Machine {
     wills: Wills,
     /// The sum of `excess_bytes` over the subscriptions of all sessions.
     subscription_filter_bytes: usize,
-    /// The size of the names that are repeated in the loans and passes changed since the last save.
+    /// The size of the names that are repeated in the deliveries, loans and passes changed since the
+    /// last save.
     unsaved_name_bytes: usize,
     retained: RetainedMessages,
     reads: BTreeMap<ClientId, RetainedRead>,

@@ -366,3 +366,18 @@ fn each_effect_is_told_with_its_command() {
     assert_eq!(applied.effects_after, [1, 1, 2]);
     assert_eq!(sent(&applied.effects), ["t", "t"]);
 }
+
+#[test]
+fn the_client_id_of_each_new_delivery_counts_toward_the_next_save() {
+    let cost_of_delivery = |id_bytes: usize| {
+        let (mut tested, client_id) = (Tested::new(), "c".repeat(id_bytes));
+        let epoch = tested.connect(&client_id);
+        tested.subscribe(&client_id, epoch, "t", Qos::AtLeastOnce);
+        tested.machine.take_changes();
+        tested.publish(message("t", "1", Qos::AtLeastOnce), None);
+        tested.machine.unsaved_bytes()
+    };
+    assert!(cost_of_delivery(1_024) >= cost_of_delivery(24) + 1_000);
+    // A save has only one copy of a longer ID.
+    assert_eq!(cost_of_delivery(60_000), cost_of_delivery(1_024));
+}

@@ -102,7 +102,7 @@ const TARGET_UNPLACED: u8 = 0x03;
 const END: u8 = 0x00;
 
 /// A client ID or group name above this length is not repeated for each of its rows in a save.
-const SHORT_NAME_BYTES_MAX: usize = 1024;
+pub(crate) const SHORT_NAME_BYTES_MAX: usize = 1024;
 
 /// The key of every wrapped row in a backup: [`INBOUND`], a reserved client ID, and [`END`].
 pub(super) const WRAPPED_KEY: &[u8] = b"\x70$admin/wrapped\0";
