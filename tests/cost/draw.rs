@@ -67,6 +67,8 @@ const SUBJECTS: [(&[Dimension], &[Dimension]); 4] = [
 ];
 /// Indexes into [`SUBJECTS`], by frequency.
 const SUBJECT_CHOICES: [usize; 8] = [0, 0, 0, 1, 1, 1, 2, 3];
+/// The broker's default limit.
+const CLIENT_ID_BYTES_MAX: usize = 1_024;
 /// Selects the seeds whose clients have wills for groups, without changing what other seeds draw.
 const WILL_GROUPS_EVERY: u64 = 6;
 const WILL_GROUPS_REMAINDER: u64 = 3;
@@ -95,6 +97,12 @@ pub(crate) fn workload(seed: u64) -> Workload {
         style.will_group_name_length = *random.choose(&[0, 60_000]);
         style.qos = *random.choose(&[Qos::AtMostOnce, style.qos]);
     }
+    // Filters with `%c` meet the ID of each client, also when its will is authorized.
+    let has_acl_for_clients = sizes.contains_key(&D::Clients) && sizes.contains_key(&D::AclFilters);
+    if has_acl_for_clients && matches!(style.acl, AclKind::AllowWithClientId) {
+        sizes.insert(D::ClientIdLength, CLIENT_ID_BYTES_MAX);
+        sizes.entry(D::WillSize).or_insert(FACTOR);
+    }
     let mut workload = Workload { sizes, style };
     shrink(&mut workload, random);
     workload
@@ -113,7 +121,7 @@ pub(crate) fn all_dimensions() -> Vec<Dimension> {
 fn maximum(dimension: Dimension, random: &mut Random) -> usize {
     match dimension {
         // The broker's limit, and the protocol's.
-        D::ClientIdLength => *random.choose(&[1_024, 65_000]),
+        D::ClientIdLength => *random.choose(&[CLIENT_ID_BYTES_MAX, 65_000]),
         D::FilterLevels | D::TopicLevels => 64,
         D::UsernameLength | D::Reconnects | D::WillGroups => 1_000,
         D::UserProperties => 1_024,
@@ -215,7 +223,7 @@ mod tests {
             let drawn = workload(seed);
             assert!(excess(&drawn) == 0.0, "seed {seed}: {drawn}");
             assert!(drawn.sizes.values().all(|size| *size >= FACTOR), "{drawn}");
-            assert!((2..=5).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
+            assert!((2..=7).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
         }
     }
 

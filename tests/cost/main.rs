@@ -58,6 +58,14 @@ fn acl_filters_do_not_multiply_the_cost_of_filters() {
 }
 
 #[test]
+fn acl_filters_with_placeholders_do_not_multiply_the_cost_of_clients() {
+    run_fixed(
+        2366,
+        "Clients 625, ClientIdLength 1024, WillSize 10, Overlap 39, AclFilters 25000",
+    );
+}
+
+#[test]
 fn empty_user_properties_cost_what_they_are_charged() {
     run_fixed(3, "Messages 20000, UserProperties 1024");
 }

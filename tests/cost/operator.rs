@@ -50,7 +50,8 @@ impl Operator<'_> {
         Some((user, password))
     }
 
-    pub(crate) async fn replace_rules(&self) {
+    /// Sets the ACL rules. Each `edition` has other filters.
+    pub(crate) async fn replace_rules(&self, edition: usize) {
         let workload = self.workload;
         if !workload.has(D::AclFilters) {
             return;
@@ -60,7 +61,8 @@ impl Operator<'_> {
             AclKind::Deny => ("deny", "#"),
             AclKind::AllowWithClientId => ("allow", "%c"),
         };
-        let topics = (0..workload.size(D::AclFilters)).map(|it| format!("site/{it}/{last_level}"));
+        let topics = (edition..).take(workload.size(D::AclFilters));
+        let topics = topics.map(|it| format!("site/{it}/{last_level}"));
         let actions = ["publish", "subscribe"];
         let rules = json!({"rules": [
             {"who": "all", "allow": actions, "topics": ["bystander"]},

@@ -89,7 +89,7 @@ fn options() -> ClusterOptions {
 /// Plays the workload while its observer, if it has one, receives the wills.
 async fn play_observed(clients: &Clients<'_>, operator: &Operator<'_>) {
     let (workload, meter) = (clients.workload, clients.meter);
-    meter.step("rules", operator.replace_rules()).await;
+    meter.step("rules", operator.replace_rules(0)).await;
     let mut observers = Vec::new();
     if workload.has(D::WillGroups) {
         let subscribe = async {
@@ -129,6 +129,7 @@ async fn play(clients: &Clients<'_>, operator: &Operator<'_>) {
         Behavior::Offline => connections.clear(),
     }
     while_receiving(reading, async {
+        meter.step("change", operator.replace_rules(1)).await;
         meter.step("records", operator.add_records()).await;
         let retained = packets::retained(workload).skip(stored);
         let publish = clients.publish(retained.chain(packets::messages(workload)));
