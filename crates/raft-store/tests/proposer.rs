@@ -185,7 +185,7 @@ impl Streams {
             connection: ConnectionId(number),
         };
         let command = encode_command(&connect(&number.to_string(), holder, 0));
-        self.nodes[node].core.submit(command, number);
+        self.nodes[node].core.submit(command, 0, number);
         self.nodes[node].submitted.push(number);
     }
 
@@ -345,6 +345,29 @@ fn every_command_takes_effect_once_in_order_and_its_waiter_gets_that_answer() {
     });
 }
 
+#[test]
+fn a_batch_is_cut_by_the_items_of_its_commands_although_they_take_few_bytes() {
+    let (node, incarnation) = (NodeId(1), Incarnation(1));
+    let mut core = ProposerCore::new(ProposerId::Node { node, incarnation });
+    let command = Command::Acknowledge {
+        client_id: codec::ClientId::new("c").unwrap(),
+        epoch: Epoch(1),
+        acknowledgements: vec![
+            session::sender::Acknowledgement::Puback(codec::PacketId::MIN);
+            1_000
+        ],
+    };
+    for number in 0..10 {
+        core.submit(Bytes::from_static(b"short"), command.items(), number);
+        assert_eq!(core.has_full_batch(), number >= 8);
+    }
+    assert_eq!(core.next_batch(8).unwrap().commands.len(), 9);
+    assert!(!core.has_full_batch());
+    assert_eq!(core.next_batch(8), None, "a full batch is in flight");
+    core.on_answers(1, &vec![Response::Done; 9].into());
+    assert_eq!(core.next_batch(8).unwrap().commands.len(), 1);
+}
+
 /// While a batch is in flight the stream sends nothing else, whatever waits.
 #[test]
 fn one_batch_is_in_flight_and_large_waits_are_cut() {
@@ -357,7 +380,7 @@ fn one_batch_is_in_flight_and_large_waits_are_cut() {
     ] {
         let mut core = ProposerCore::new(ProposerId::Node { node, incarnation });
         for number in 0..count {
-            core.submit(Bytes::from(vec![number as u8; bytes]), number);
+            core.submit(Bytes::from(vec![number as u8; bytes]), 0, number);
         }
         assert_eq!(core.waiting_bytes(), count * bytes);
         let mut answered = Vec::new();

@@ -28,7 +28,7 @@ use crate::model::encoding::encode_command;
 use crate::model::ids::ShardId;
 use crate::propose::forward::Forwarder;
 use crate::propose::gathering::Gathering;
-use crate::propose::proposer_core::{BATCH_BYTES_MAX, ProposerCore};
+use crate::propose::proposer_core::ProposerCore;
 use crate::raft::linger::{Linger, Load};
 
 /// How long to wait for the local replica after the leader reported that it applied the batch.
@@ -142,7 +142,7 @@ impl<W: Waiter> Proposer<W> {
         let (is_earlier, before, after) = {
             let mut queue = self.lock();
             let before = queue.core.waiting_weight();
-            queue.core.submit(bytes, waiter);
+            queue.core.submit(bytes, command.items(), waiter);
             let is_earlier = queue.due.is_none_or(|earliest| due < earliest);
             if is_earlier {
                 queue.due = Some(due);
@@ -307,9 +307,10 @@ impl<W: Waiter> Proposer<W> {
                     1 => linger.wait(queue.load()),
                     _ => spaced.filter(|until| Instant::now() < *until),
                 };
-                let wait = match queue.core.waiting_bytes() < BATCH_BYTES_MAX {
-                    true => paced.max(queue.delayed_until()),
-                    false => None,
+                let wait = if queue.core.has_full_batch() {
+                    None
+                } else {
+                    paced.max(queue.delayed_until())
                 };
                 if wait.is_none()
                     && let Some(batch) = queue.next_batch(pace.depth)

@@ -15,8 +15,12 @@ use crate::model::command::{Response, Responses};
 
 /// Maximum number of commands in one batch.
 pub const BATCH_COMMANDS_MAX: usize = 1024;
-/// Maximum bytes in one batch, exceeded by at most one command.
-pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum cost of one batch, exceeded by at most one command. A command costs its size in bytes, plus
+/// [`ITEM_COST`] for each of its items.
+const BATCH_COST_MAX: usize = 1024 * 1024;
+/// An acknowledgement takes a few bytes in a command, but changes a row and may send the next message.
+/// A shard cannot leave that work to a step, so a batch has at most 8,192 such items.
+const ITEM_COST: usize = 128;
 
 /// The queued commands of one stream, and the batches in flight.
 ///
@@ -25,17 +29,25 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 pub struct ProposerCore<W> {
     proposer: ProposerId,
     last_sequence: u64,
-    waiting: VecDeque<(Bytes, W)>,
+    waiting: VecDeque<Waiting<W>>,
     waiting_bytes: usize,
+    waiting_cost: usize,
     /// Oldest first.
     in_flight: VecDeque<InFlight<W>>,
+}
+
+#[derive(Debug)]
+struct Waiting<W> {
+    command: Bytes,
+    cost: usize,
+    waiter: W,
 }
 
 #[derive(Debug)]
 struct InFlight<W> {
     batch: Batch,
     waiters: Vec<W>,
-    bytes: usize,
+    cost: usize,
 }
 
 impl<W> ProposerCore<W> {
@@ -47,35 +59,44 @@ impl<W> ProposerCore<W> {
             last_sequence: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
+            waiting_cost: 0,
             in_flight: VecDeque::new(),
         }
     }
 
-    /// Appends a command to the stream.
-    pub fn submit(&mut self, command: Bytes, waiter: W) {
+    /// Appends an encoded command to the stream. `items` is its [`crate::Command::items`].
+    pub fn submit(&mut self, command: Bytes, items: usize, waiter: W) {
+        let cost = items.saturating_mul(ITEM_COST);
+        let cost = cost.saturating_add(command.len());
         self.waiting_bytes = self.waiting_bytes.saturating_add(command.len());
-        self.waiting.push_back((command, waiter));
+        self.waiting_cost = self.waiting_cost.saturating_add(cost);
+        self.waiting.push_back(Waiting {
+            command,
+            cost,
+            waiter,
+        });
     }
 
     /// Forms the next batch from the queued commands, unless `depth` batches are in flight, or
-    /// one batch's worth of bytes.
+    /// batches with the cost of a full one.
     pub fn next_batch(&mut self, depth: usize) -> Option<Batch> {
-        let bytes: usize = self.in_flight.iter().map(|it| it.bytes).sum();
-        if self.in_flight.len() >= depth || bytes >= BATCH_BYTES_MAX || self.waiting.is_empty() {
+        let sent_cost: usize = self.in_flight.iter().map(|it| it.cost).sum();
+        if self.in_flight.len() >= depth || sent_cost >= BATCH_COST_MAX || self.waiting.is_empty() {
             return None;
         }
         let mut commands = Vec::new();
         let mut waiters = Vec::new();
-        let mut bytes = 0_usize;
-        while commands.len() < BATCH_COMMANDS_MAX && bytes < BATCH_BYTES_MAX {
-            let Some((command, waiter)) = self.waiting.pop_front() else {
+        let mut cost = 0_usize;
+        while commands.len() < BATCH_COMMANDS_MAX && cost < BATCH_COST_MAX {
+            let Some(next) = self.waiting.pop_front() else {
                 break;
             };
-            bytes = bytes.saturating_add(command.len());
-            commands.push(command);
-            waiters.push(waiter);
+            cost = cost.saturating_add(next.cost);
+            self.waiting_bytes = self.waiting_bytes.saturating_sub(next.command.len());
+            commands.push(next.command);
+            waiters.push(next.waiter);
         }
-        self.waiting_bytes = self.waiting_bytes.saturating_sub(bytes);
+        self.waiting_cost = self.waiting_cost.saturating_sub(cost);
         self.last_sequence = self.last_sequence.saturating_add(1);
         let batch = Batch {
             proposer: self.proposer,
@@ -84,7 +105,7 @@ impl<W> ProposerCore<W> {
             commands,
         };
         self.in_flight.push_back(InFlight {
-            bytes,
+            cost,
             batch: batch.clone(),
             waiters,
         });
@@ -123,6 +144,12 @@ impl<W> ProposerCore<W> {
     /// Returns the [`weight`] of the queued commands.
     pub(crate) fn waiting_weight(&self) -> usize {
         weight(self.waiting.len(), self.waiting_bytes)
+    }
+
+    /// Returns whether the queued commands cost as much as a batch may.
+    #[must_use]
+    pub fn has_full_batch(&self) -> bool {
+        self.waiting_cost >= BATCH_COST_MAX
     }
 
     /// Returns the size of the queued commands in bytes.

@@ -339,7 +339,7 @@ impl Sharing {
         let proposer = ProposerId::Node { node, incarnation };
         let cores = (0..SHARDS).map(|_| {
             let mut core = ProposerCore::new(proposer);
-            core.submit(encode_command(&Command::Hello), None);
+            core.submit(encode_command(&Command::Hello), 0, None);
             core
         });
         Node {
@@ -688,7 +688,7 @@ impl Sharing {
                     let target = OutboxTarget::Node(incarnation_id.0, incarnation_id.1);
                     let number = *number;
                     let claim = encode_command(&Command::Claim { target, number });
-                    node.cores[usize::from(shard.0)].submit(claim, Some(item));
+                    node.cores[usize::from(shard.0)].submit(claim, 0, Some(item));
                 }
             }
             _ => {}
