@@ -201,9 +201,10 @@ pub struct Machine {
     wills: Wills,
     /// The sum of `excess_bytes` over the subscriptions of all sessions.
     subscription_filter_bytes: usize,
-    /// The size of the names that are repeated in the deliveries, loans and passes changed since the
-    /// last save.
+    /// The size of the names that are repeated in the loans and passes changed since the last save.
     unsaved_name_bytes: usize,
+    /// About the number of deliveries in flight that are too new to be listed in `changes`.
+    unsaved_deliveries: usize,
     retained: RetainedMessages,
     reads: BTreeMap<ClientId, RetainedRead>,
     /// Expiry times of disconnected sessions. Derived from `sessions`.
@@ -308,6 +309,7 @@ impl Machine {
             wills: Wills::default(),
             subscription_filter_bytes: 0,
             unsaved_name_bytes: 0,
+            unsaved_deliveries: 0,
             retained: RetainedMessages::default(),
             reads: BTreeMap::new(),
             deadlines: BTreeSet::new(),

@@ -10,7 +10,6 @@ use super::Machine;
 use super::bodies::{NewBody, Referrers};
 use super::steps::{JOB_COST, name_cost};
 use crate::model::command::{Acknowledgement, CloseReason, Effect, Publish, Refusal, Response};
-use crate::model::encoding::SHORT_NAME_BYTES_MAX;
 use crate::model::feature::Feature;
 use crate::model::ids::{Epoch, Holder};
 use crate::model::state::StateKey;
@@ -377,6 +376,7 @@ impl Machine {
         let (holder, unsaved_from) = self.session_changes(client_id, is_changed);
         self.follow_outputs(client_id, outputs);
         for output in outputs.drain(..) {
+            self.count_unsaved_delivery(&output, unsaved_from);
             match output {
                 Output::Send {
                     position: Some(position),
@@ -471,8 +471,6 @@ impl Machine {
     /// Marks a saved delivery as changed. Positions from `unsaved_from` on need no tracking,
     /// because the next save writes whichever of them still exist.
     fn delivery_changed(&mut self, client_id: &ClientId, position: u64, unsaved_from: u64) {
-        // The key of each delivery repeats the client ID, whether the delivery is tracked or not.
-        self.count_unsaved_name(client_id.as_str().len().min(SHORT_NAME_BYTES_MAX));
         if position < unsaved_from {
             self.changes
                 .insert(StateKey::Delivery(client_id.clone(), position));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use codec::ClientId;
-use session::Session;
+use session::{Output, Session};
 
 use super::handover::TakenFrom;
 use super::retained_read::RetainedRead;
@@ -69,6 +69,7 @@ impl Machine {
         }
         self.retained.mark_saved(self.next_version);
         self.unsaved_name_bytes = 0;
+        self.unsaved_deliveries = 0;
         let lending = Vec::from_iter(
             self.take_lending_changes()
                 .into_iter()
@@ -90,6 +91,7 @@ impl Machine {
     pub fn unsaved_bytes(&self) -> u64 {
         let rows = self.changes.len().saturating_add(self.bodies.changed_len());
         let rows = rows.saturating_add(self.lending_changes_len());
+        let rows = rows.saturating_add(self.unsaved_deliveries);
         let rows = u64::try_from(rows).unwrap_or(u64::MAX);
         rows.saturating_mul(ROW_BYTES)
             .saturating_add(u64::try_from(self.unsaved_name_bytes).unwrap_or(u64::MAX))
@@ -101,6 +103,23 @@ impl Machine {
     /// Counts a name that a changed row repeats toward the next save.
     pub(super) fn count_unsaved_name(&mut self, bytes: usize) {
         self.unsaved_name_bytes = self.unsaved_name_bytes.saturating_add(bytes);
+    }
+
+    /// Counts a new delivery toward the next save for as long as it is in flight. `unsaved_from` is the
+    /// first position of its session that has never been saved.
+    pub(super) fn count_unsaved_delivery(&mut self, output: &Output, unsaved_from: u64) {
+        if let Output::Send {
+            position: Some(position),
+            ..
+        } = output
+            && *position >= unsaved_from
+        {
+            self.unsaved_deliveries = self.unsaved_deliveries.saturating_add(1);
+        } else if let Output::Completed { position } | Output::Reassign { position, .. } = output
+            && *position >= unsaved_from
+        {
+            self.unsaved_deliveries = self.unsaved_deliveries.saturating_sub(1);
+        }
     }
 
     /// Evicts saved rows until about `cache_bytes` remain. `tables` must contain everything that

@@ -368,16 +368,25 @@ fn each_effect_is_told_with_its_command() {
 }
 
 #[test]
-fn the_client_id_of_each_new_delivery_counts_toward_the_next_save() {
-    let cost_of_delivery = |id_bytes: usize| {
-        let (mut tested, client_id) = (Tested::new(), "c".repeat(id_bytes));
-        let epoch = tested.connect(&client_id);
-        tested.subscribe(&client_id, epoch, "t", Qos::AtLeastOnce);
-        tested.machine.take_changes();
+fn a_new_delivery_counts_toward_the_next_save_while_it_is_in_flight() {
+    let mut tested = Tested::paged(16, 100);
+    let clients = Vec::from_iter((0..50).map(|number| format!("c{number}")));
+    let mut epochs = Vec::new();
+    for client_id in &clients {
+        let epoch = tested.connect(client_id);
+        tested.subscribe(client_id, epoch, "t", Qos::AtLeastOnce);
+        epochs.push(epoch);
+    }
+    tested.machine.take_changes();
+    let publish = |tested: &mut Tested| {
         tested.publish(message("t", "1", Qos::AtLeastOnce), None);
         tested.machine.unsaved_bytes()
     };
-    assert!(cost_of_delivery(1_024) >= cost_of_delivery(24) + 1_000);
-    // A save has only one copy of a longer ID.
-    assert_eq!(cost_of_delivery(60_000), cost_of_delivery(1_024));
+    // The first message has changed the row of each session too.
+    let (with_one, with_two) = (publish(&mut tested), publish(&mut tested));
+    assert!(with_two >= with_one + 50 * 512, "{with_one} {with_two}");
+    for (client_id, epoch) in clients.iter().zip(epochs) {
+        tested.puback(client_id, epoch, 1);
+    }
+    assert!(tested.machine.unsaved_bytes() <= with_two - 50 * 512);
 }

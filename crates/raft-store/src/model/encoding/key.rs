@@ -101,8 +101,9 @@ const TARGET_UNPLACED: u8 = 0x03;
 /// Terminates a client ID, which cannot contain this byte.
 const END: u8 = 0x00;
 
-/// A client ID or group name above this length is not repeated for each of its rows in a save.
-pub(crate) const SHORT_NAME_BYTES_MAX: usize = 1024;
+/// A client ID or group name above this length is not repeated for each of its rows in a save. A save
+/// holds each key about three times, so a name of this length doubles the memory of a row.
+const SHORT_NAME_BYTES_MAX: usize = 128;
 
 /// The key of every wrapped row in a backup: [`INBOUND`], a reserved client ID, and [`END`].
 pub(super) const WRAPPED_KEY: &[u8] = b"\x70$admin/wrapped\0";

@@ -258,6 +258,15 @@ mod tests {
     }
 
     #[test]
+    fn a_name_counts_as_long_above_128_bytes() {
+        let is_long = |name_bytes: usize| {
+            let client_id = ClientId::new(&"x".repeat(name_bytes)).unwrap();
+            split_long_name(&encode_key(&StateKey::Delivery(client_id, 0))).is_some()
+        };
+        assert_eq!([128, 129].map(is_long), [false, true]);
+    }
+
+    #[test]
     fn below_version_9_only_a_write_that_would_exhaust_the_memory_packs_rows() {
         let mut tested = Tested::new();
         tested.cluster_version = 8;
