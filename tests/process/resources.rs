@@ -1,5 +1,6 @@
 //! Limits on memory, sockets and clients.
 
+mod acl_groups;
 mod backpressure;
 mod broadcasts;
 mod busy_clients;

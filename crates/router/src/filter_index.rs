@@ -79,12 +79,31 @@ impl Iterator for Candidates<'_> {
 
     fn next(&mut self) -> Option<usize> {
         if self.bits == 0 {
-            (self.block, self.bits) = intersect(&mut self.columns, self.next_block)?;
-            self.next_block = self.block + 1;
+            self.read_next_block()?;
         }
         let position = self.block * BLOCK_FILTERS + self.bits.trailing_zeros() as usize;
         self.bits &= self.bits - 1;
         (position < self.filters).then_some(position)
+    }
+}
+
+impl Candidates<'_> {
+    /// Passes over the candidates before `position`, without reading their blocks.
+    pub fn skip_to(&mut self, position: usize) {
+        let block = position / BLOCK_FILTERS;
+        if block >= self.next_block {
+            (self.bits, self.next_block) = (0, block);
+            self.read_next_block();
+        }
+        if block == self.block {
+            self.bits &= u64::MAX << (position % BLOCK_FILTERS);
+        }
+    }
+
+    fn read_next_block(&mut self) -> Option<()> {
+        (self.block, self.bits) = intersect(&mut self.columns, self.next_block)?;
+        self.next_block = self.block + 1;
+        Some(())
     }
 }
 
@@ -302,6 +321,23 @@ mod tests {
             };
             prop_assert_eq!(candidates(&filters, &wanted, Relation::Covers), related(covers));
             prop_assert_eq!(candidates(&filters, &wanted, Relation::Overlaps), related(overlap));
+        }
+
+        #[test]
+        fn a_search_can_skip_to_any_position(
+            filters in vec(filter(), 0..300),
+            wanted in filter(),
+            taken in 0..4_usize,
+            position in 0..330_usize,
+        ) {
+            let mut expected = candidates(&filters, &wanted, Relation::Overlaps);
+            expected.drain(..taken.min(expected.len()));
+            expected.retain(|found| *found >= position);
+            let index = FilterIndex::new(&Vec::from_iter(filters.iter().map(String::as_str)));
+            let mut search = index.candidates(&wanted, Relation::Overlaps);
+            search.by_ref().take(taken).for_each(drop);
+            search.skip_to(position);
+            prop_assert_eq!(Vec::from_iter(search), expected);
         }
     }
 

@@ -9,8 +9,7 @@
 //! - A subscription is granted only if one allow rule covers every topic that it can match, or with
 //!   `auth.acl_wide_subscriptions` any of them. Denied topics are filtered out on delivery.
 //! - Results are not cached per topic. A check searches an index (`FilterIndex`), which
-//!   connections share except for the rules from `auth.http`, and the lists that are merged for a
-//!   client with many groups.
+//!   connections share except for the rules from `auth.http`.
 
 mod audiences;
 mod compare;
@@ -19,26 +18,21 @@ mod equivalence;
 mod history;
 mod list;
 mod placeholders;
+mod pools;
 mod rights;
+mod selection;
 mod templates;
-
-use std::cmp::Reverse;
-use std::iter::zip;
-use std::sync::Arc;
 
 use self::audiences::Audiences;
 use self::list::{Effect, Matching, Position, Rule, RuleList};
 use self::placeholders::Names;
+use self::selection::Selection;
 use crate::config::{AclDefault, AclRule, WideSubscriptions};
 
 pub(crate) use crate::config::{ClientRule, QosSet, RuleTopic};
 pub(crate) use compare::RightsChange;
 pub(crate) use history::{AclHistory, EarlierRights, Withholding};
 pub(crate) use rights::{Grant, Rights};
-
-/// The number of lists that a connection shares with others. Its smaller lists are merged, so that a
-/// check does not become slower with each group of the client.
-const SHARED_LISTS_MAX: usize = 16;
 
 /// The ACL rules of a node in evaluation order, with the settings that affect their decisions.
 #[derive(Debug)]
@@ -112,8 +106,8 @@ impl Acl {
         {
             return false;
         }
-        let (now, before) = (self.audiences.of(subject), earlier.audiences.of(subject));
-        now.len() == before.len() && zip(now, before).all(|(now, before)| Arc::ptr_eq(now, before))
+        let before = earlier.audiences.of(subject);
+        self.audiences.of(subject).is_shared_with(&before)
     }
 }
 
@@ -131,22 +125,16 @@ pub(crate) struct Subject<'a> {
 }
 
 /// Returns the rules that apply to a client. The lists are ordered by their first rule.
-fn compile(acl: &Acl, subject: Subject<'_>, names: &Names) -> Box<[Arc<RuleList>]> {
-    let mut own: Vec<Rule> = subject.rules.iter().enumerate().map(own_rule).collect();
-    let mut lists = Vec::new();
-    for audience in acl.audiences.of(subject) {
-        lists.extend(audience.shared.iter().cloned());
-        for templates in &audience.templates {
-            lists.extend(templates.lists_for(names));
-        }
+fn compile(acl: &Acl, subject: Subject<'_>, names: &Names) -> Box<[Selection]> {
+    let own = subject.rules.iter().enumerate().map(own_rule).collect();
+    let mut lists = Vec::from_iter(RuleList::group(own).into_iter().map(Selection::all));
+    let membership = acl.audiences.of(subject);
+    for audience in membership.separate {
+        lists.extend(audience.lists_for(names).into_iter().map(Selection::all));
     }
-    if lists.len() > SHARED_LISTS_MAX {
-        lists.sort_by_key(|list| Reverse(list.filter_count()));
-        for list in lists.drain(SHARED_LISTS_MAX..) {
-            own.extend(list.rules().cloned());
-        }
+    for (pool, audiences) in membership.pooled {
+        lists.extend(pool.select(&audiences, &acl.rules, names));
     }
-    lists.extend(RuleList::group(own));
     lists.sort_by_key(|list| list.rules().next().map(|rule| rule.position));
     lists.into()
 }

@@ -3,25 +3,33 @@
 //! An ACL shares the audiences that have not changed with the ACL that it replaces. Appending a rule
 //! therefore indexes only the rules with the same `who`.
 
-use std::collections::{BTreeSet, HashMap};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::iter::zip;
 use std::sync::Arc;
 
 use super::list::{Effect, Matching, Position, Rule, RuleList};
-use super::placeholders::has_placeholder;
+use super::placeholders::{Names, has_placeholder};
+use super::pools::{Pool, pool_number};
 use super::templates::Templates;
 use super::{Acl, Subject};
 use crate::base::pattern::matches_pattern;
 use crate::config::{AclRule, QosSet, Who};
 
+/// The number of audiences whose own lists a client uses. Its smaller ones come from the pools.
+pub(super) const SEPARATE_AUDIENCES_MAX: usize = 16;
+
 /// The rules for one value of `who`.
 #[derive(Debug)]
 pub(super) struct Audience {
     /// The index of each rule in the ACL.
-    indexes: Box<[usize]>,
+    pub(super) indexes: Box<[usize]>,
+    /// The number of the pool that has these rules too.
+    pool: Option<u8>,
     /// The filters without `%u` and `%c`.
-    pub(super) shared: Vec<Arc<RuleList>>,
+    shared: Vec<Arc<RuleList>>,
     /// The other filters.
-    pub(super) templates: Vec<Templates>,
+    templates: Vec<Templates>,
 }
 
 /// All audiences of an ACL.
@@ -32,6 +40,24 @@ pub(super) struct Audiences {
     users: Patterns,
     clients: Patterns,
     groups: HashMap<String, Arc<Audience>>,
+    pools: BTreeMap<u8, Arc<Pool>>,
+}
+
+/// The audiences of one client.
+pub(super) struct Membership<'a> {
+    pub(super) separate: Vec<&'a Arc<Audience>>,
+    /// The other audiences, after their pool.
+    pub(super) pooled: Vec<(&'a Arc<Pool>, Vec<&'a Arc<Audience>>)>,
+}
+
+impl Membership<'_> {
+    /// Returns whether the memberships of one client in two ACLs refer to the same indexes.
+    pub(super) fn is_shared_with(&self, other: &Self) -> bool {
+        self.separate.len() == other.separate.len()
+            && self.pooled.len() == other.pooled.len()
+            && zip(&self.separate, &other.separate).all(|(own, other)| Arc::ptr_eq(own, other))
+            && zip(&self.pooled, &other.pooled).all(|(own, other)| Arc::ptr_eq(own.0, other.0))
+    }
 }
 
 /// Audiences that are selected by a pattern. A name is compared only with the patterns whose text
@@ -52,14 +78,22 @@ impl Audiences {
             by_who.entry(&rule.who).or_default().push((index, rule));
         }
         let mut audiences = Self::default();
+        let mut pools: BTreeMap<u8, Pool> = BTreeMap::new();
         for AclRule { who, .. } in rules {
             let Some(rules) = by_who.remove(who) else {
                 continue;
             };
             let audience = match previous.and_then(|acl| unchanged_audience(acl, who, &rules)) {
                 Some(unchanged) => Arc::clone(unchanged),
-                None => Arc::new(Audience::new(&rules)),
+                None => Arc::new(Audience {
+                    pool: pool_number(who),
+                    ..Audience::new(&rules)
+                }),
             };
+            if let Some(number) = audience.pool {
+                let pool = pools.entry(number).or_default();
+                pool.members.push(Arc::clone(&audience));
+            }
             match who {
                 Who::All => audiences.everyone = Some(audience),
                 Who::Anonymous => audiences.anonymous = Some(audience),
@@ -68,11 +102,37 @@ impl Audiences {
                 Who::Group(name) => drop(audiences.groups.insert(name.clone(), audience)),
             }
         }
+        for (number, pool) in pools {
+            let pool = match previous.and_then(|acl| acl.audiences.pools.get(&number)) {
+                Some(earlier) if earlier.has_members_of(&pool) => Arc::clone(earlier),
+                Some(_) | None => Arc::new(pool),
+            };
+            audiences.pools.insert(number, pool);
+        }
         audiences
     }
 
+    /// Returns the audiences of a client. How they are divided depends only on its own rules.
+    pub(super) fn of(&self, subject: Subject<'_>) -> Membership<'_> {
+        let mut audiences = self.matching(subject);
+        audiences.sort_by_key(|audience| Reverse(audience.indexes.len()));
+        let (mut separate, mut pooled) = (Vec::new(), BTreeMap::new());
+        for audience in audiences {
+            let pool = audience.pool.and_then(|it| self.pools.get_key_value(&it));
+            match pool {
+                Some((number, pool)) if separate.len() >= SEPARATE_AUDIENCES_MAX => {
+                    let (_, members) = pooled.entry(number).or_insert((pool, Vec::new()));
+                    members.push(audience);
+                }
+                Some(_) | None => separate.push(audience),
+            }
+        }
+        let pooled = pooled.into_values().collect();
+        Membership { separate, pooled }
+    }
+
     /// Returns each audience that a client belongs to, once.
-    pub(super) fn of(&self, subject: Subject<'_>) -> Vec<&Arc<Audience>> {
+    fn matching(&self, subject: Subject<'_>) -> Vec<&Arc<Audience>> {
         let mut found = Vec::from_iter(&self.everyone);
         match subject.user {
             Some(user) => found.extend(self.users.matching(user)),
@@ -111,7 +171,8 @@ fn unchanged_audience<'a>(
 }
 
 impl Audience {
-    fn new(rules: &[(usize, &AclRule)]) -> Self {
+    /// Indexes rules, each of which follows its index in the ACL.
+    pub(super) fn new(rules: &[(usize, &AclRule)]) -> Self {
         let (mut shared, mut templates) = (Vec::new(), Vec::new());
         for &(index, rule) in rules {
             let with_filters = |matching, filters| Rule {
@@ -139,9 +200,19 @@ impl Audience {
         }
         Self {
             indexes: rules.iter().map(|(index, _)| *index).collect(),
+            pool: None,
             shared: RuleList::group(shared),
             templates: Templates::group(&templates),
         }
+    }
+
+    /// Returns the lists that apply to a client with these names.
+    pub(super) fn lists_for(&self, names: &Names) -> Vec<Arc<RuleList>> {
+        let mut lists = self.shared.clone();
+        for templates in &self.templates {
+            lists.extend(templates.lists_for(names));
+        }
+        lists
     }
 }
 

@@ -10,7 +10,8 @@ use router::internal::Relation;
 use router::overlap;
 
 use super::Rights;
-use super::list::{Rule, RuleList};
+use super::list::Rule;
+use super::selection::Selection;
 
 /// The level that stands for `+` in a sample topic.
 const ANY_LEVEL: &str = "\u{fffd}";
@@ -104,7 +105,7 @@ impl<'a> RightsChange<'a> {
 
 /// Returns the rules of a client in evaluation order.
 fn in_order(rights: &Rights) -> Vec<&Rule> {
-    let mut rules: Vec<&Rule> = rights.lists().flat_map(RuleList::rules).collect();
+    let mut rules: Vec<&Rule> = rights.lists().flat_map(Selection::rules).collect();
     rules.sort_by_key(|rule| rule.position);
     rules
 }

@@ -1,9 +1,12 @@
 //! Compares the indexed checks with an evaluation of one rule after the other.
 
+use std::collections::BTreeSet;
+
 use codec::{Qos, TopicFilter, TopicName};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
+use router::internal::Relation;
 use router::{covers, overlap};
 
 use super::list::{Matching, Position, Rule};
@@ -180,6 +183,10 @@ fn acl_rule() -> impl Strategy<Value = AclRule> {
         pattern().prop_map(Who::Client),
         "[g-j]".prop_map(Who::Group),
     ];
+    rule_for(who)
+}
+
+fn rule_for(who: impl Strategy<Value = Who>) -> impl Strategy<Value = AclRule> {
     let count = prop_oneof![8 => 1..4_usize, 1 => 10..90_usize];
     let placeholders = select(vec![
         &["%u", "%c"][..],
@@ -255,5 +262,27 @@ proptest! {
     ) {
         let subject = Subject { user, client_id, groups: &groups, rules: &own };
         compare(&Acl::new(rules, AclDefault::Deny, wide), subject, &filters);
+    }
+
+    #[test]
+    fn the_pools_decide_like_the_rules_in_order(
+        rules in vec(rule_for("[a-j][a-j]".prop_map(Who::Group)), 30..200),
+        user in prop::option::of(select(vec!["a", "$s"])),
+        client_id in select(vec!["b", "$s", "+"]),
+        groups in vec("[a-j][a-j]", 30..120),
+        filters in vec(filter(&["ab", "aa", "%c"]), 40),
+    ) {
+        let subject = Subject { user, client_id, groups: &groups, rules: &[] };
+        let acl = Acl::new(rules, AclDefault::Deny, WideSubscriptions::Filter);
+        compare(&acl, subject, &filters);
+        // The first rule that matches would hide a wrong selection of the later ones.
+        let rights = Rights::new(&acl, subject);
+        let naive = Naive::new(&acl, subject);
+        for text in &filters {
+            let candidates = rights.lists().flat_map(|it| it.candidates(text, &rights.names, Relation::Overlaps));
+            let found = candidates.filter(|(_, own)| overlap(own, text)).map(|(position, _)| position);
+            let expected = naive.0.iter().filter(|rule| overlaps(rule, text)).map(|rule| rule.position);
+            prop_assert_eq!(BTreeSet::from_iter(found), BTreeSet::from_iter(expected));
+        }
     }
 }

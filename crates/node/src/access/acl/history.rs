@@ -81,11 +81,17 @@ impl AclHistory {
     pub(crate) fn rights(&self, subject: Subject<'_>, grace: Duration) -> EarlierRights {
         let earlier = self.earlier.iter().filter(|(at, _)| at.elapsed() < grace);
         let names = Names::of(subject);
-        let earlier =
-            earlier.map(|(at, acl)| (*at + grace, Rights::with_names(acl, subject, &names)));
-        let mut rights: Vec<_> = earlier.collect();
-        rights.sort_by_key(|(until, _)| std::cmp::Reverse(*until));
-        rights.dedup_by(|(_, older), (_, newer)| older == newer);
+        let mut rights: Vec<(Instant, Rights)> = Vec::new();
+        for (at, acl) in earlier.rev() {
+            let mut older = Rights::with_names(acl, subject, &names);
+            if let Some((_, newer)) = rights.last() {
+                if older == *newer {
+                    continue;
+                }
+                older.share_selections_with(newer);
+            }
+            rights.push((*at + grace, older));
+        }
         EarlierRights {
             rights,
             unknown_until: self.unknown_before + grace,

@@ -4,8 +4,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use router::internal::{FilterIndex, Relation};
-use router::{covers, overlap};
+use router::internal::{Candidates, FilterIndex, Relation};
 use sha2::{Digest as _, Sha256};
 
 use super::placeholders::{Names, Placeholder, VariableLevels, has_placeholder};
@@ -59,7 +58,8 @@ impl Rule {
         filters.filter_map(|filter| self.resolve(filter, names))
     }
 
-    fn resolve<'a>(&self, filter: &'a str, names: &Names) -> Option<Cow<'a, str>> {
+    /// Returns what one of its filters stands for.
+    pub(super) fn resolve<'a>(&self, filter: &'a str, names: &Names) -> Option<Cow<'a, str>> {
         match self.effect.matching {
             Matching::Template => names.substitute(filter).map(Cow::Owned),
             Matching::Filter | Matching::Exact => Some(Cow::Borrowed(filter)),
@@ -132,53 +132,28 @@ impl RuleList {
         levels.is_some_and(|levels| levels.placeholders.contains(&placeholder))
     }
 
-    pub(super) fn filter_count(&self) -> usize {
-        let last = self.rules.last();
-        last.map_or(0, |(before, rule)| before + rule.filters.len())
-    }
-
     /// Returns the number of rules that are evaluated before `position`.
     pub(super) fn count_before(&self, position: Position) -> usize {
         self.rules
             .partition_point(|(_, rule)| rule.position < position)
     }
 
-    /// Returns the first rule that decides on a topic, or on a whole filter.
-    pub(super) fn first_covering(&self, wanted: &str, names: &Names) -> Option<Position> {
-        match self.effect.matching {
-            Matching::Filter | Matching::Template => self.first_reaching(wanted, names),
-            Matching::Exact => self.first(wanted, names, Relation::Covers, |own| own == wanted),
-        }
+    /// Returns a rule, and the number of its first filter. Rules and filters are numbered from 0.
+    pub(super) fn rule(&self, number: usize) -> Option<(usize, &Rule)> {
+        let (first_filter, rule) = self.rules.get(number)?;
+        Some((*first_filter, rule))
     }
 
-    /// Returns the first rule with a filter whose subscription receives all of `wanted`.
-    pub(super) fn first_reaching(&self, wanted: &str, names: &Names) -> Option<Position> {
-        self.first(wanted, names, Relation::Covers, |own| covers(own, wanted))
+    /// Returns the number of the rule that a filter belongs to.
+    pub(super) fn rule_with_filter(&self, filter: usize) -> usize {
+        let after = self.rules.partition_point(|(before, _)| *before <= filter);
+        after.saturating_sub(1)
     }
 
-    /// Returns the first rule that decides on some topic of `wanted`.
-    pub(super) fn first_overlapping(&self, wanted: &str, names: &Names) -> Option<Position> {
-        self.first(wanted, names, Relation::Overlaps, |own| {
-            let names_topics = self.effect.matching != Matching::Exact || !own.contains(['+', '#']);
-            names_topics && overlap(own, wanted)
-        })
-    }
-
-    /// Returns the filters that may have `relation` to `wanted`, in order.
-    pub(super) fn candidates<'a>(
-        &'a self,
-        wanted: &str,
-        names: &'a Names,
-        relation: Relation,
-    ) -> impl Iterator<Item = (Position, Cow<'a, str>)> + use<'a> {
+    /// Returns the numbers of the filters that may have `relation` to `wanted`, in order.
+    pub(super) fn search(&self, wanted: &str, names: &Names, relation: Relation) -> Candidates<'_> {
         let spellings = |level| self.spellings(level, names);
-        let numbers = self.index.candidates_spelled(wanted, relation, spellings);
-        numbers.filter_map(|number| {
-            let after = self.rules.partition_point(|(before, _)| *before <= number);
-            let (before, rule) = self.rules.get(after.checked_sub(1)?)?;
-            let filter = rule.resolve(rule.filters.get(number - before)?, names)?;
-            Some((rule.position, filter))
-        })
+        self.index.candidates_spelled(wanted, relation, spellings)
     }
 
     /// Returns the ways in which the filters of this list can write a literal level.
@@ -191,18 +166,5 @@ impl RuleList {
             spellings.push(level);
         }
         spellings
-    }
-
-    fn first(
-        &self,
-        wanted: &str,
-        names: &Names,
-        relation: Relation,
-        is_match: impl Fn(&str) -> bool,
-    ) -> Option<Position> {
-        let (position, _) = self
-            .candidates(wanted, names, relation)
-            .find(|(_, own)| is_match(own))?;
-        Some(position)
     }
 }

@@ -1,12 +1,13 @@
 //! Checks publishes, deliveries and subscriptions against the ACL rules of one connection.
 
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::iter::zip;
 
 use codec::{Qos, TopicFilter, TopicName, Will};
 
 use super::list::{Effect, Position, RuleList};
 use super::placeholders::Names;
+use super::selection::Selection;
 use super::{Acl, Subject, compile};
 use crate::config::{AclRule, Actions, Permission, RuleText, WideSubscriptions};
 
@@ -17,13 +18,13 @@ const EXPLAINED_TOPICS_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Rights {
     /// `None` allows everything.
-    lists: Option<Box<[Arc<RuleList>]>>,
+    lists: Option<Box<[Selection]>>,
     /// What `%u` and `%c` stand for, as far as the lists use them.
     pub(super) names: Names,
     wide_subscriptions: WideSubscriptions,
 }
 
-/// The rule that has denied an action. Its hash does not depend on the rules of other clients.
+/// The rule that has denied an action. Its hash depends only on its list, and its place in the list.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Denial<'a> {
     list: &'a RuleList,
@@ -61,7 +62,7 @@ impl Rights {
         }
         let lists = compile(acl, subject, names);
         Self {
-            names: names.select(|placeholder| lists.iter().any(|list| list.uses(placeholder))),
+            names: names.select(|placeholder| lists.iter().any(|it| it.list.uses(placeholder))),
             lists: Some(lists),
             wide_subscriptions: acl.wide_subscriptions,
         }
@@ -83,7 +84,7 @@ impl Rights {
             list.first_covering(topic.as_str(), &self.names)
         });
         !self.are_limited()
-            || first.is_some_and(|(_, list)| list.effect.permission == Permission::Allow)
+            || first.is_some_and(|(_, list)| list.effect().permission == Permission::Allow)
     }
 
     /// Returns whether the client may publish a Will Message.
@@ -97,16 +98,17 @@ impl Rights {
         // The first rule that matches, for each QoS.
         let mut firsts =
             [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce].map(|qos| (qos, None));
-        for list in self.lists().filter(|list| list.effect.actions.subscribe) {
-            let found = match list.effect.permission {
+        for list in self.lists().filter(|list| list.effect().actions.subscribe) {
+            let found = match list.effect().permission {
                 Permission::Allow => list.first_reaching(topic.as_str(), &self.names),
                 Permission::Deny => list.first_covering(topic.as_str(), &self.names),
             };
             let Some(position) = found else { continue };
             for (qos, first) in &mut firsts {
-                if list.effect.qos.contains(*qos) && first.is_none_or(|(known, _)| position < known)
+                if list.effect().qos.contains(*qos)
+                    && first.is_none_or(|(known, _)| position < known)
                 {
-                    *first = Some((position, list.effect.permission));
+                    *first = Some((position, list.effect().permission));
                 }
             }
         }
@@ -118,8 +120,8 @@ impl Rights {
 
     /// Returns `false` if no rule allows the client to receive anything.
     pub(crate) fn may_receive_some(&self) -> bool {
-        let allows = |list: &RuleList| {
-            list.effect.actions.subscribe && list.effect.permission == Permission::Allow
+        let allows = |list: &Selection| {
+            list.effect().actions.subscribe && list.effect().permission == Permission::Allow
         };
         !self.are_limited() || self.lists().any(allows)
     }
@@ -150,11 +152,19 @@ impl Rights {
             Some((_, filter)) => list.first_overlapping(filter, &self.names),
             None => list.first_covering(topic, &self.names),
         })?;
+        let list = &list.list;
         Some(Denial { list, position })
     }
 
-    pub(super) fn lists(&self) -> impl Iterator<Item = &RuleList> {
-        self.lists.iter().flatten().map(|list| &**list)
+    pub(super) fn lists(&self) -> impl Iterator<Item = &Selection> {
+        self.lists.iter().flatten()
+    }
+
+    /// Saves memory where the client has the same selections under another ACL.
+    pub(super) fn share_selections_with(&mut self, other: &Self) {
+        for (own, other) in zip(self.lists.iter_mut().flatten(), other.lists()) {
+            own.share_numbers_with(other);
+        }
     }
 
     fn grant_ordinary(&self, filter: &str, qos: Qos) -> Grant {
@@ -171,7 +181,7 @@ impl Rights {
             });
             part.is_some_and(|(part, _)| decisive.is_none_or(|(whole, _)| part < whole))
         };
-        if decisive.is_some_and(|(_, list)| list.effect.permission == Permission::Allow) {
+        if decisive.is_some_and(|(_, list)| list.effect().permission == Permission::Allow) {
             return if has_earlier_part(Permission::Deny) {
                 Grant::Partial
             } else {
@@ -188,27 +198,27 @@ impl Rights {
     fn first(
         &self,
         applies: impl Fn(&Effect) -> bool,
-        search: impl Fn(&RuleList) -> Option<Position>,
-    ) -> Option<(Position, &RuleList)> {
-        let lists = self.lists().filter(|list| applies(&list.effect));
+        search: impl Fn(&Selection) -> Option<Position>,
+    ) -> Option<(Position, &Selection)> {
+        let lists = self.lists().filter(|list| applies(&list.effect()));
         let found = lists.filter_map(|list| Some((search(list)?, list)));
         found.min_by_key(|(position, _)| *position)
     }
 
-    /// Describes how the rules of the lists alternate, without reading the longest list: for each
-    /// other rule in order, the number of its list, and how many rules of the longest precede it.
+    /// Describes how the rules of the lists alternate, without reading the longest whole list: for
+    /// each other rule in order, the number of its list, and how many rules of the longest precede it.
     fn interleaving(&self) -> Vec<(usize, usize)> {
-        let Some(longest) = self.lists().max_by_key(|list| list.rules().len()) else {
-            return Vec::new();
-        };
+        let whole = self.lists().filter(|list| list.is_all());
+        let longest = whole.max_by_key(|it| it.list.rules().len());
         let mut others = Vec::new();
         for (number, list) in self.lists().enumerate() {
-            if !std::ptr::eq(list, longest) {
+            if longest.is_none_or(|longest| !std::ptr::eq(list, longest)) {
                 others.extend(list.rules().map(|rule| (rule.position, number)));
             }
         }
         others.sort_unstable();
-        let describe = |(position, number)| (number, longest.count_before(position));
+        let preceding = |position| longest.map_or(0, |it| it.list.count_before(position));
+        let describe = |(position, number)| (number, preceding(position));
         others.into_iter().map(describe).collect()
     }
 }
@@ -216,10 +226,10 @@ impl Rights {
 /// Equal rights make the same decisions. A change to the rules of other clients leaves them equal.
 impl PartialEq for Rights {
     fn eq(&self, other: &Self) -> bool {
-        let contents = other.lists().map(RuleList::content);
         self.are_limited() == other.are_limited()
             && self.wide_subscriptions == other.wide_subscriptions
-            && self.lists().map(RuleList::content).eq(contents)
+            && self.lists().count() == other.lists().count()
+            && zip(self.lists(), other.lists()).all(|(own, other)| own.has_rules_of(other))
             && self.names == other.names
             && self.interleaving() == other.interleaving()
     }
@@ -263,10 +273,13 @@ impl Acl {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use router::internal::Relation;
 
     use super::*;
-    use crate::access::acl::SHARED_LISTS_MAX;
+    use crate::access::acl::audiences::SEPARATE_AUDIENCES_MAX;
+    use crate::access::acl::pools::POOLS;
     use crate::access::acl::tests::{rights, rule, subject};
     use crate::config::{ClientRule, RuleTopic, Who};
 
@@ -465,35 +478,71 @@ mod tests {
         assert_ne!(before, of(&[allow("x"), deny, allow("a/+")]));
     }
 
+    fn group_rule(number: usize, topic: &str) -> AclRule {
+        rule(Allow, Who::Group(number.to_string()), "s", &[topic])
+    }
+
+    /// Returns an ACL in which each of 1,000 groups may subscribe to its number.
+    fn acl_of_many_groups() -> Acl {
+        let rules = (0..1_000).map(|number| group_rule(number, &number.to_string()));
+        Acl::of(rules.collect())
+    }
+
+    fn member(groups: &[String]) -> Subject<'_> {
+        Subject {
+            groups,
+            ..subject(None, "c")
+        }
+    }
+
+    fn groups(numbers: std::ops::Range<usize>) -> Vec<String> {
+        numbers.map(|number| number.to_string()).collect()
+    }
+
     #[test]
-    fn clients_share_a_long_list_and_merge_their_many_short_ones() {
-        let names = Vec::from_iter((0..100).map(|number| number.to_string()));
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        let of_group = |name: &&str| rule(Allow, Who::Group((*name).to_owned()), "s", &[name]);
-        let mut rules: Vec<AclRule> = names.iter().map(of_group).collect();
-        rules.push(rule(
-            Allow,
-            Who::All,
-            "p",
-            &[&names[..], &["own/%c"]].concat(),
-        ));
-        let acl = Acl::of(rules);
-        let groups: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let member = Rights::new(
-            &acl,
-            Subject {
-                groups: &groups,
-                ..subject(None, "a")
-            },
+    fn members_of_many_groups_share_a_few_lists() {
+        let acl = acl_of_many_groups();
+        let of = |numbers| Rights::new(&acl, member(&groups(numbers)));
+        let pooled = |rights: &Rights| rights.lists().filter(|list| !list.is_all()).count();
+        assert_eq!(pooled(&of(0..SEPARATE_AUDIENCES_MAX)), 0);
+        assert_eq!(pooled(&of(0..SEPARATE_AUDIENCES_MAX + 1)), 1);
+
+        let (one, other) = (of(0..600), of(400..1_000));
+        assert_eq!(pooled(&one), usize::from(POOLS));
+        assert_eq!(one.lists().count(), SEPARATE_AUDIENCES_MAX + pooled(&one));
+        for own in one.lists().filter(|list| !list.is_all()) {
+            assert!(other.lists().any(|it| Arc::ptr_eq(&it.list, &own.list)));
+        }
+        for number in 0..1_000 {
+            let is_granted = grant(&one, &number.to_string()) == Grant::Full;
+            assert_eq!(is_granted, number < 600, "{number}");
+        }
+    }
+
+    #[test]
+    fn a_change_replaces_one_pool_and_only_the_rights_of_its_group_differ() {
+        let (before, groups) = (acl_of_many_groups(), groups(0..600));
+        let appended = |rule| before.with_rules([before.rules(), &[rule]].concat());
+        let earlier = Rights::new(&before, member(&groups));
+
+        let of_other_group = appended(group_rule(700, "new"));
+        let later = Rights::new(&of_other_group, member(&groups));
+        assert_eq!(earlier, later);
+        let pairs = zip(earlier.lists(), later.lists());
+        let replaced = pairs.filter(|(one, other)| !Arc::ptr_eq(&one.list, &other.list));
+        assert_eq!(replaced.count(), 1);
+        // The earlier rights would keep the replaced pool in memory.
+        assert!(!of_other_group.keeps_rights(&before, member(&groups)));
+
+        let of_user = appended(rule(Allow, Who::User("other".to_owned()), "s", &["new"]));
+        assert!(of_user.keeps_rights(&before, member(&groups)));
+
+        let mut rules = before.rules().to_vec();
+        rules[500] = group_rule(500, "edited");
+        assert_ne!(
+            earlier,
+            Rights::new(&before.with_rules(rules), member(&groups))
         );
-        assert_eq!(member.lists().count(), SHARED_LISTS_MAX + 1);
-        assert!(names.iter().all(|name| grant(&member, name) == Grant::Full));
-        let other = Rights::new(&acl, subject(None, "b"));
-        let long = other
-            .lists()
-            .find(|list| list.filter_count() == 100)
-            .unwrap();
-        assert!(member.lists().any(|list| std::ptr::eq(list, long)));
     }
 
     #[test]
@@ -503,7 +552,7 @@ mod tests {
         let pairs = one.lists().zip(other.lists());
         assert_eq!(
             pairs
-                .filter(|(one, other)| std::ptr::eq(*one, *other))
+                .filter(|(one, other)| Arc::ptr_eq(&one.list, &other.list))
                 .count(),
             2
         );
