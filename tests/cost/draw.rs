@@ -103,6 +103,10 @@ pub(crate) fn workload(seed: u64) -> Workload {
         sizes.insert(D::ClientIdLength, CLIENT_ID_BYTES_MAX);
         sizes.entry(D::WillSize).or_insert(FACTOR);
     }
+    // In every other workload, the ACL filters reach the clients through many groups.
+    if sizes.contains_key(&D::AclFilters) && seed % 2 == 1 {
+        sizes.insert(D::AclGroups, maximum(D::AclGroups, random));
+    }
     let mut workload = Workload { sizes, style };
     shrink(&mut workload, random);
     workload
@@ -123,7 +127,7 @@ fn maximum(dimension: Dimension, random: &mut Random) -> usize {
         // The broker's limit, and the protocol's.
         D::ClientIdLength => *random.choose(&[CLIENT_ID_BYTES_MAX, 65_000]),
         D::FilterLevels | D::TopicLevels => 64,
-        D::UsernameLength | D::Reconnects | D::WillGroups => 1_000,
+        D::UsernameLength | D::Reconnects | D::WillGroups | D::AclGroups => 1_000,
         D::UserProperties => 1_024,
         D::Clients | D::Bans | D::DeclaredGroups => 5_000,
         // Leaves room for a subscriber's other filters.
@@ -223,7 +227,7 @@ mod tests {
             let drawn = workload(seed);
             assert!(excess(&drawn) == 0.0, "seed {seed}: {drawn}");
             assert!(drawn.sizes.values().all(|size| *size >= FACTOR), "{drawn}");
-            assert!((2..=7).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
+            assert!((2..=8).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
         }
     }
 

@@ -36,14 +36,20 @@ pub(crate) struct Operator<'a> {
     pub(crate) traffic: &'a Traffic,
 }
 
+fn acl_group(number: usize) -> String {
+    format!("g{number}")
+}
+
 impl Operator<'_> {
     /// Adds the user of all clients, and returns its name and password, if the workload needs one.
     pub(crate) async fn add_login(&self) -> Option<(String, String)> {
-        if !self.workload.has(D::UsernameLength) && !self.workload.has(D::Users) {
+        let need_login = [D::UsernameLength, D::Users, D::AclGroups];
+        if !need_login.into_iter().any(|it| self.workload.has(it)) {
             return None;
         }
         let user = name("login", 0, self.workload.size(D::UsernameLength));
-        let body = json!({"users": [{"name": user, "generate": true}]});
+        let groups = Vec::from_iter((0..self.workload.size(D::AclGroups)).map(acl_group));
+        let body = json!({"users": [{"name": user, "generate": true, "groups": groups}]});
         let response = self.request("POST", "/api/v1/users", &body).await?;
         let response: Value = serde_json::from_str(&response).unwrap();
         let password = response["secrets"][&user].as_str().unwrap().to_owned();
@@ -63,12 +69,20 @@ impl Operator<'_> {
         };
         let topics = (edition..).take(workload.size(D::AclFilters));
         let topics = topics.map(|it| format!("site/{it}/{last_level}"));
+        let topics = Vec::from_iter(topics);
         let actions = ["publish", "subscribe"];
-        let rules = json!({"rules": [
-            {"who": "all", "allow": actions, "topics": ["bystander"]},
-            {"who": "all", effect: actions, "topics": Vec::from_iter(topics)},
-            {"who": "all", "allow": actions, "topics": ["#"]},
-        ]});
+        let mut rules = vec![json!({"who": "all", "allow": actions, "topics": ["bystander"]})];
+        if workload.has(D::AclGroups) {
+            let per_group = topics.len().div_ceil(workload.size(D::AclGroups));
+            for (number, topics) in topics.chunks(per_group).enumerate() {
+                let who = format!("group:{}", acl_group(number));
+                rules.push(json!({"who": who, effect: actions, "topics": topics}));
+            }
+        } else {
+            rules.push(json!({"who": "all", effect: actions, "topics": topics}));
+        }
+        rules.push(json!({"who": "all", "allow": actions, "topics": ["#"]}));
+        let rules = json!({ "rules": rules });
         self.request("PUT", "/api/v1/rules", &rules).await;
     }
 

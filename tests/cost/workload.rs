@@ -37,6 +37,8 @@ pub(crate) enum Dimension {
     /// The size of each of Content Type, Response Topic and Correlation Data.
     PropertySize,
     AclFilters,
+    /// ACL groups among which the ACL filters are divided. Every client is in all of them.
+    AclGroups,
     Bans,
     Users,
     DeclaredGroups,
