@@ -11,7 +11,7 @@ use crate::harness::scene::options;
 const GROUPS: usize = 500;
 const FILTERS_PER_GROUP: usize = 48;
 const MEMBERS: usize = 400;
-/// An index of the filters for each member would take 300 MiB.
+/// An index of the filters for each member would take 200 MiB.
 const GROWTH_BYTES_MAX: u64 = 100 << 20;
 
 #[tokio::test]
