@@ -13,8 +13,6 @@ use crate::resources::Resources;
 
 /// Interval between checks of slow subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of connections closed per check, since their memory is freed with a delay.
-const CLOSES_PER_CHECK_MAX: usize = 64;
 /// A connection that holds less than this is not worth closing.
 const HELD_BYTES_MIN: usize = 16 * 1024;
 
@@ -43,19 +41,45 @@ fn close_largest(resources: &Resources) {
     };
     let mut held = local.registry.held_bytes();
     held.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-    let mut excess = resources.pressure.budget.excess();
-    let mut closed = 0_u32;
-    for (bytes, mailbox) in held.into_iter().take(CLOSES_PER_CHECK_MAX) {
-        if excess == 0 || bytes < HELD_BYTES_MIN {
-            break;
-        }
+    let sizes = held.iter().map(|(bytes, _)| *bytes);
+    let closed = count_to_close(sizes, resources.pressure.budget.excess());
+    for (_, mailbox) in held.into_iter().take(closed) {
         mailbox.push(Mail::Close(CloseReason::QueueFull));
-        excess = excess.saturating_sub(bytes);
-        closed = closed.saturating_add(1);
     }
     tracing::warn!(
         closed,
         used_bytes = resources.pressure.budget.used(),
         "limits.buffers_max_bytes reached; closing the connections with the largest buffers"
     );
+}
+
+/// Returns how many connections must close to free `excess` bytes. `sizes` are what the connections
+/// hold, the largest first.
+fn count_to_close(sizes: impl Iterator<Item = usize>, mut excess: usize) -> usize {
+    let mut count = 0;
+    for bytes in sizes {
+        if excess == 0 || bytes < HELD_BYTES_MIN {
+            break;
+        }
+        excess = excess.saturating_sub(bytes);
+        count += 1;
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::repeat_n;
+
+    use super::*;
+
+    #[test]
+    fn one_check_closes_as_many_connections_as_cover_the_excess() {
+        let count = |bytes, excess| count_to_close(repeat_n(bytes, 5_000), excess);
+        assert_eq!(count(64 << 10, 0), 0);
+        assert_eq!(count(64 << 10, 1), 1);
+        assert_eq!(count(64 << 10, 100 << 20), 1_600);
+        assert_eq!(count(HELD_BYTES_MIN, usize::MAX), 5_000);
+        assert_eq!(count(HELD_BYTES_MIN - 1, usize::MAX), 0);
+    }
 }
