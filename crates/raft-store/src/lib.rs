@@ -111,7 +111,7 @@ pub use model::membership::{Members, Progress};
 pub use model::paging::{Layout, QueueLimits};
 pub use model::settings::{Setting, Settings};
 pub use model::state::{StateKey, StateRecord};
-pub use propose::proposer_core::ProposerCore;
+pub use propose::proposer_core::{BATCH_COST_MAX, ProposerCore};
 
 #[cfg(feature = "raft")]
 pub use maintenance::backup::{

@@ -67,6 +67,7 @@ mod applied;
 mod at_most_once;
 mod bodies;
 mod catch_up;
+mod changed;
 mod digest;
 mod epoch_times;
 mod expiry;
@@ -201,10 +202,6 @@ pub struct Machine {
     wills: Wills,
     /// The sum of `excess_bytes` over the subscriptions of all sessions.
     subscription_filter_bytes: usize,
-    /// The size of the names that are repeated in the loans and passes changed since the last save.
-    unsaved_name_bytes: usize,
-    /// About the number of deliveries in flight that are too new to be listed in `changes`.
-    unsaved_deliveries: usize,
     retained: RetainedMessages,
     reads: BTreeMap<ClientId, RetainedRead>,
     /// Expiry times of disconnected sessions. Derived from `sessions`.
@@ -213,7 +210,7 @@ pub struct Machine {
     /// from `sessions`.
     connected_clients: BTreeMap<(NodeId, Incarnation), BTreeSet<ClientId>>,
     /// Keys whose stored value is out of date.
-    changes: BTreeSet<StateKey>,
+    changes: changed::ChangedKeys,
     /// The state was loaded, and the next apply must emit its routes, members and settings.
     is_unannounced: bool,
     /// Reusable buffers for one message's matches and one session's outputs; empty between
@@ -308,13 +305,11 @@ impl Machine {
             outbox: Outbox::default(),
             wills: Wills::default(),
             subscription_filter_bytes: 0,
-            unsaved_name_bytes: 0,
-            unsaved_deliveries: 0,
             retained: RetainedMessages::default(),
             reads: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             connected_clients: BTreeMap::new(),
-            changes: BTreeSet::new(),
+            changes: changed::ChangedKeys::default(),
             is_unannounced: false,
             matches: Vec::new(),
             outputs: Vec::new(),

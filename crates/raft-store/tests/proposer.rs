@@ -358,7 +358,7 @@ fn a_batch_is_cut_by_the_items_of_its_commands_although_they_take_few_bytes() {
         ],
     };
     for number in 0..10 {
-        core.submit(Bytes::from_static(b"short"), command.items(), number);
+        core.submit(Bytes::from_static(b"short"), command.row_bytes(), number);
         assert_eq!(core.has_full_batch(), number >= 8);
     }
     assert_eq!(core.next_batch(8).unwrap().commands.len(), 9);
@@ -366,6 +366,22 @@ fn a_batch_is_cut_by_the_items_of_its_commands_although_they_take_few_bytes() {
     assert_eq!(core.next_batch(8), None, "a full batch is in flight");
     core.on_answers(1, &vec![Response::Done; 9].into());
     assert_eq!(core.next_batch(8).unwrap().commands.len(), 1);
+}
+
+#[test]
+fn long_client_ids_shorten_a_batch_of_commands_that_may_end_sessions() {
+    let batch_len = |id_bytes: usize| {
+        let mut core = ProposerCore::new(ProposerId::Idempotent);
+        let command = Command::ExpireSession {
+            client_id: codec::ClientId::new(&"c".repeat(id_bytes)).unwrap(),
+            epoch: Epoch(1),
+        };
+        for _ in 0..2_000 {
+            core.submit(encode_command(&command), command.row_bytes(), ());
+        }
+        core.next_batch(1).unwrap().commands.len()
+    };
+    assert_eq!([36, 1_024].map(batch_len), [1_024, 64]);
 }
 
 /// While a batch is in flight the stream sends nothing else, whatever waits.

@@ -1,7 +1,7 @@
 //! Ends sessions that have had no connection for their Session Expiry Interval. The leader of the
 //! session's shard proposes the expiry; `session/expiry.rs` computes the deadline.
 
-use raft_store::{Command, Response, ShardId};
+use raft_store::{BATCH_COST_MAX, Command, Response, ShardId};
 
 use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
@@ -24,9 +24,16 @@ pub(crate) async fn expire_sessions(cluster: &Cluster, shard: ShardId) {
             epoch: due.epoch,
         })
         .collect();
-    let responses = propose_as_leader(cluster, shard, &commands).await;
-    let expired = responses
-        .iter()
-        .filter(|response| **response == Response::Done);
-    expired.for_each(|_| count::session_expired());
+    let costliest = commands.iter().map(Command::row_bytes).max().unwrap_or(0);
+    let batch_len = BATCH_COST_MAX.div_ceil(costliest.max(1));
+    for batch in commands.chunks(batch_len) {
+        let responses = propose_as_leader(cluster, shard, batch).await;
+        if responses.is_empty() {
+            return;
+        }
+        let expired = responses
+            .iter()
+            .filter(|response| **response == Response::Done);
+        expired.for_each(|_| count::session_expired());
+    }
 }

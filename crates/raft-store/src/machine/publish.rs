@@ -376,7 +376,7 @@ impl Machine {
         let (holder, unsaved_from) = self.session_changes(client_id, is_changed);
         self.follow_outputs(client_id, outputs);
         for output in outputs.drain(..) {
-            self.count_unsaved_delivery(&output, unsaved_from);
+            self.changes.follow(client_id, &output, unsaved_from);
             match output {
                 Output::Send {
                     position: Some(position),

@@ -5,18 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use codec::ClientId;
-use session::{Output, Session};
+use session::Session;
 
+use super::changed::ROW_BYTES;
 use super::handover::TakenFrom;
 use super::retained_read::RetainedRead;
 use super::tables::{ReadError, Tables};
 use super::{Machine, NodeRecord, SessionRecord};
 use crate::model::encoding::{Changes, encode_key, encode_record};
 use crate::model::state::{StateKey, StateRecord};
-
-/// The cost of saving a changed row, expressed in bytes: its memory until then, and the time that
-/// encoding it delays apply.
-const ROW_BYTES: u64 = 512;
 
 impl SessionRecord {
     /// Returns the positions of the unsaved deliveries.
@@ -54,7 +51,7 @@ impl Machine {
     /// Returns the keys changed since the last call, with their encoded values (`None` if deleted).
     pub fn take_changes(&mut self) -> Changes {
         let bodies = self.bodies.take_changes();
-        let changes = std::mem::take(&mut self.changes);
+        let changes = self.changes.take();
         let mut deliveries = Vec::new();
         for key in &changes {
             if let StateKey::Session(client_id) = key
@@ -68,8 +65,6 @@ impl Machine {
             }
         }
         self.retained.mark_saved(self.next_version);
-        self.unsaved_name_bytes = 0;
-        self.unsaved_deliveries = 0;
         let lending = Vec::from_iter(
             self.take_lending_changes()
                 .into_iter()
@@ -89,37 +84,17 @@ impl Machine {
     /// which their entries account for.
     #[must_use]
     pub fn unsaved_bytes(&self) -> u64 {
-        let rows = self.changes.len().saturating_add(self.bodies.changed_len());
-        let rows = rows.saturating_add(self.lending_changes_len());
-        let rows = rows.saturating_add(self.unsaved_deliveries);
-        let rows = u64::try_from(rows).unwrap_or(u64::MAX);
-        rows.saturating_mul(ROW_BYTES)
-            .saturating_add(u64::try_from(self.unsaved_name_bytes).unwrap_or(u64::MAX))
+        let other_rows = self
+            .bodies
+            .changed_len()
+            .saturating_add(self.lending_changes_len());
+        let bytes = other_rows.saturating_mul(ROW_BYTES);
+        let bytes = bytes.saturating_add(self.changes.cost_bytes());
+        u64::try_from(bytes)
+            .unwrap_or(u64::MAX)
             .saturating_add(self.segments.unsaved_bytes())
             .saturating_add(self.bodies.unsaved_overhead_bytes())
             .saturating_add(self.retained.unsaved_overhead_bytes())
-    }
-
-    /// Counts a name that a changed row repeats toward the next save.
-    pub(super) fn count_unsaved_name(&mut self, bytes: usize) {
-        self.unsaved_name_bytes = self.unsaved_name_bytes.saturating_add(bytes);
-    }
-
-    /// Counts a new delivery toward the next save for as long as it is in flight. `unsaved_from` is the
-    /// first position of its session that has never been saved.
-    pub(super) fn count_unsaved_delivery(&mut self, output: &Output, unsaved_from: u64) {
-        if let Output::Send {
-            position: Some(position),
-            ..
-        } = output
-            && *position >= unsaved_from
-        {
-            self.unsaved_deliveries = self.unsaved_deliveries.saturating_add(1);
-        } else if let Output::Completed { position } | Output::Reassign { position, .. } = output
-            && *position >= unsaved_from
-        {
-            self.unsaved_deliveries = self.unsaved_deliveries.saturating_sub(1);
-        }
     }
 
     /// Evicts saved rows until about `cache_bytes` remain. `tables` must contain everything that

@@ -368,6 +368,21 @@ fn each_effect_is_told_with_its_command() {
 }
 
 #[test]
+fn the_client_id_counts_toward_the_next_save_for_each_row_that_repeats_it() {
+    let cost_of_rows = |id_bytes: usize| {
+        let (mut tested, client_id) = (Tested::new(), "c".repeat(id_bytes));
+        let epoch = tested.connect(&client_id);
+        tested.machine.take_changes();
+        tested.subscribe(&client_id, epoch, "t", Qos::AtLeastOnce);
+        tested.publish(message("t", "1", Qos::AtLeastOnce), None);
+        tested.machine.unsaved_bytes()
+    };
+    assert_eq!(cost_of_rows(1_024), cost_of_rows(24) + 2 * 1_000);
+    // A save has only one copy of a longer ID.
+    assert_eq!(cost_of_rows(60_000), cost_of_rows(1_024));
+}
+
+#[test]
 fn a_new_delivery_counts_toward_the_next_save_while_it_is_in_flight() {
     let mut tested = Tested::paged(16, 100);
     let clients = Vec::from_iter((0..50).map(|number| format!("c{number}")));

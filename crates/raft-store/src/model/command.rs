@@ -12,6 +12,7 @@ use crate::model::lending::GroupCommand;
 use crate::model::member_table::Member;
 use crate::model::paging::{Layout, QueueLimits};
 
+mod cost;
 mod effect;
 mod messages;
 mod sessions;
@@ -204,30 +205,6 @@ pub enum Command {
         /// The session's last connection when the timer was set.
         epoch: Epoch,
     },
-}
-
-impl Command {
-    /// Returns the length of the list that the command carries, or 0 if it has none. Each item changes
-    /// about one row, however few bytes it takes.
-    #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most commands have no list")]
-    pub fn items(&self) -> usize {
-        match self {
-            Self::Acknowledge {
-                acknowledgements, ..
-            } => acknowledgements.len(),
-            Self::Subscribe(subscribe) => subscribe.filters.len(),
-            Self::Unsubscribe { filters, .. } => filters.len(),
-            Self::DeliverRetained(deliver) => deliver.copies.len(),
-            Self::TakeOutbox(take) => take.items.len(),
-            Self::Group(command) => match &**command {
-                GroupCommand::TakeReports { reports, .. } => reports.len(),
-                GroupCommand::Borrow(loans) => loans.len(),
-                _ => 0,
-            },
-            _ => 0,
-        }
-    }
 }
 
 impl From<GroupCommand> for Command {

@@ -142,7 +142,7 @@ impl<W: Waiter> Proposer<W> {
         let (is_earlier, before, after) = {
             let mut queue = self.lock();
             let before = queue.core.waiting_weight();
-            queue.core.submit(bytes, command.items(), waiter);
+            queue.core.submit(bytes, command.row_bytes(), waiter);
             let is_earlier = queue.due.is_none_or(|earliest| due < earliest);
             if is_earlier {
                 queue.due = Some(due);

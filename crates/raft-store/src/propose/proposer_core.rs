@@ -16,11 +16,8 @@ use crate::model::command::{Response, Responses};
 /// Maximum number of commands in one batch.
 pub const BATCH_COMMANDS_MAX: usize = 1024;
 /// Maximum cost of one batch, exceeded by at most one command. A command costs its size in bytes, plus
-/// [`ITEM_COST`] for each of its items.
-const BATCH_COST_MAX: usize = 1024 * 1024;
-/// An acknowledgement takes a few bytes in a command, but changes a row and may send the next message.
-/// A shard cannot leave that work to a step, so a batch has at most 8,192 such items.
-const ITEM_COST: usize = 128;
+/// its [`crate::Command::row_bytes`].
+pub const BATCH_COST_MAX: usize = 1024 * 1024;
 
 /// The queued commands of one stream, and the batches in flight.
 ///
@@ -64,10 +61,9 @@ impl<W> ProposerCore<W> {
         }
     }
 
-    /// Appends an encoded command to the stream. `items` is its [`crate::Command::items`].
-    pub fn submit(&mut self, command: Bytes, items: usize, waiter: W) {
-        let cost = items.saturating_mul(ITEM_COST);
-        let cost = cost.saturating_add(command.len());
+    /// Appends an encoded command to the stream. `row_bytes` is its [`crate::Command::row_bytes`].
+    pub fn submit(&mut self, command: Bytes, row_bytes: usize, waiter: W) {
+        let cost = row_bytes.saturating_add(command.len());
         self.waiting_bytes = self.waiting_bytes.saturating_add(command.len());
         self.waiting_cost = self.waiting_cost.saturating_add(cost);
         self.waiting.push_back(Waiting {

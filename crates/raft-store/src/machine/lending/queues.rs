@@ -9,6 +9,7 @@ use session::group::{Group, Input, Job, Loss, MemberId, Policy, Queues};
 use session::{Body, Delivery, QueueOverflow};
 
 use crate::machine::bodies::Bodies;
+use crate::machine::changed::ChangedKeys;
 use crate::machine::groups::group_of_queue;
 use crate::machine::publish::Offered;
 use crate::machine::segments::Segments;
@@ -49,7 +50,7 @@ pub(super) struct Backlogs<'a> {
     pub(super) sessions: &'a mut SessionTable<SessionRecord>,
     pub(super) segments: &'a mut Segments,
     pub(super) bodies: &'a mut Bodies,
-    pub(super) changes: &'a mut BTreeSet<StateKey>,
+    pub(super) changes: &'a mut ChangedKeys,
     /// Where changed seats are recorded, if they are rows.
     pub(super) changed_seats: Option<&'a mut BTreeSet<LendingKey>>,
 }

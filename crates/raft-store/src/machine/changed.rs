@@ -1,0 +1,90 @@
+//! PURE. The keys that have changed since the last save, and what saving them will cost.
+
+use std::collections::BTreeSet;
+
+use codec::ClientId;
+use session::Output;
+
+use crate::model::encoding::REPEATED_NAME_BYTES_MAX;
+use crate::model::state::StateKey;
+
+/// The cost of saving a changed row, expressed in bytes: its memory until then, and the time that
+/// encoding it delays apply.
+pub(super) const ROW_BYTES: usize = 512;
+
+/// The changed keys of a shard.
+#[derive(Debug, Default)]
+pub(super) struct ChangedKeys {
+    keys: BTreeSet<StateKey>,
+    /// The size of the names that the changed rows repeat.
+    name_bytes: usize,
+    /// About the cost of the deliveries in flight that are too new to have a key here.
+    new_delivery_bytes: usize,
+}
+
+impl ChangedKeys {
+    /// Marks a row as changed.
+    pub(super) fn insert(&mut self, key: StateKey) {
+        let mut name_bytes = 0;
+        if let StateKey::Delivery(client_id, _)
+        | StateKey::Subscription(client_id, _)
+        | StateKey::RetainedRest(client_id, _) = &key
+        {
+            name_bytes = repeated_bytes(client_id);
+        }
+        if self.keys.insert(key) {
+            self.count_name(name_bytes);
+        }
+    }
+
+    /// Marks a row as unchanged.
+    pub(super) fn remove(&mut self, key: &StateKey) {
+        self.keys.remove(key);
+    }
+
+    /// Counts a name that the value of a changed row repeats.
+    pub(super) fn count_name(&mut self, bytes: usize) {
+        self.name_bytes = self.name_bytes.saturating_add(bytes);
+    }
+
+    /// Counts a new delivery for as long as it is in flight. `unsaved_from` is the first position of
+    /// its session that has never been saved.
+    pub(super) fn follow(&mut self, client_id: &ClientId, output: &Output, unsaved_from: u64) {
+        let bytes = ROW_BYTES.saturating_add(repeated_bytes(client_id));
+        if let Output::Send {
+            position: Some(position),
+            ..
+        } = output
+            && *position >= unsaved_from
+        {
+            self.new_delivery_bytes = self.new_delivery_bytes.saturating_add(bytes);
+        } else if let Output::Completed { position } | Output::Reassign { position, .. } = output
+            && *position >= unsaved_from
+        {
+            self.new_delivery_bytes = self.new_delivery_bytes.saturating_sub(bytes);
+        }
+    }
+
+    /// Returns the approximate cost of saving the changes, in bytes.
+    pub(super) fn cost_bytes(&self) -> usize {
+        let rows = self.keys.len().saturating_mul(ROW_BYTES);
+        rows.saturating_add(self.name_bytes)
+            .saturating_add(self.new_delivery_bytes)
+    }
+
+    /// Returns the changed keys, and starts again with none.
+    pub(super) fn take(&mut self) -> BTreeSet<StateKey> {
+        std::mem::take(self).keys
+    }
+}
+
+impl Extend<StateKey> for ChangedKeys {
+    fn extend<Keys: IntoIterator<Item = StateKey>>(&mut self, keys: Keys) {
+        keys.into_iter().for_each(|key| self.insert(key));
+    }
+}
+
+/// Returns at most how many bytes of a client ID a save holds for each row of its session.
+fn repeated_bytes(client_id: &ClientId) -> usize {
+    client_id.as_str().len().min(REPEATED_NAME_BYTES_MAX)
+}
