@@ -77,6 +77,7 @@ pub struct Candidates<'a> {
 impl Iterator for Candidates<'_> {
     type Item = usize;
 
+    #[inline]
     fn next(&mut self) -> Option<usize> {
         if self.bits == 0 {
             self.read_next_block()?;
@@ -89,6 +90,7 @@ impl Iterator for Candidates<'_> {
 
 impl Candidates<'_> {
     /// Passes over the candidates before `position`, without reading their blocks.
+    #[inline]
     pub fn skip_to(&mut self, position: usize) {
         let block = position / BLOCK_FILTERS;
         if block >= self.next_block {

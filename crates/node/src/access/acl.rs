@@ -133,7 +133,7 @@ fn compile(acl: &Acl, subject: Subject<'_>, names: &Names) -> Box<[Selection]> {
         lists.extend(audience.lists_for(names).into_iter().map(Selection::all));
     }
     for (pool, audiences) in membership.pooled {
-        lists.extend(pool.select(&audiences, &acl.rules, names));
+        lists.extend(pool.select(&audiences, names));
     }
     lists.sort_by_key(|list| list.rules().next().map(|rule| rule.position));
     lists.into()
@@ -154,6 +154,7 @@ fn own_rule((index, rule): (usize, &ClientRule)) -> Rule {
             qos: rule.qos,
             retain: rule.retain,
         },
+        member: 0,
         filters: [filter.clone()].into(),
     }
 }

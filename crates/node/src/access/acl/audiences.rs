@@ -3,7 +3,6 @@
 //! An ACL shares the audiences that have not changed with the ACL that it replaces. Appending a rule
 //! therefore indexes only the rules with the same `who`.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::iter::zip;
 use std::sync::Arc;
@@ -16,8 +15,8 @@ use super::{Acl, Subject};
 use crate::base::pattern::matches_pattern;
 use crate::config::{AclRule, QosSet, Who};
 
-/// The number of audiences whose own lists a client uses. Its smaller ones come from the pools.
-pub(super) const SEPARATE_AUDIENCES_MAX: usize = 16;
+/// A client with more groups and matching patterns uses the pools instead of their own lists.
+pub(super) const SEPARATE_AUDIENCES_MAX: usize = 8;
 
 /// The rules for one value of `who`.
 #[derive(Debug)]
@@ -40,6 +39,7 @@ pub(super) struct Audiences {
     users: Patterns,
     clients: Patterns,
     groups: HashMap<String, Arc<Audience>>,
+    /// Empty if the ACL has too few audiences for any client to need them.
     pools: BTreeMap<u8, Arc<Pool>>,
 }
 
@@ -78,7 +78,7 @@ impl Audiences {
             by_who.entry(&rule.who).or_default().push((index, rule));
         }
         let mut audiences = Self::default();
-        let mut pools: BTreeMap<u8, Pool> = BTreeMap::new();
+        let mut pools: BTreeMap<u8, Vec<Arc<Audience>>> = BTreeMap::new();
         for AclRule { who, .. } in rules {
             let Some(rules) = by_who.remove(who) else {
                 continue;
@@ -91,8 +91,7 @@ impl Audiences {
                 }),
             };
             if let Some(number) = audience.pool {
-                let pool = pools.entry(number).or_default();
-                pool.members.push(Arc::clone(&audience));
+                pools.entry(number).or_default().push(Arc::clone(&audience));
             }
             match who {
                 Who::All => audiences.everyone = Some(audience),
@@ -102,10 +101,13 @@ impl Audiences {
                 Who::Group(name) => drop(audiences.groups.insert(name.clone(), audience)),
             }
         }
-        for (number, pool) in pools {
+        if pools.values().map(Vec::len).sum::<usize>() <= SEPARATE_AUDIENCES_MAX {
+            return audiences;
+        }
+        for (number, members) in pools {
             let pool = match previous.and_then(|acl| acl.audiences.pools.get(&number)) {
-                Some(earlier) if earlier.has_members_of(&pool) => Arc::clone(earlier),
-                Some(_) | None => Arc::new(pool),
+                Some(earlier) if earlier.consists_of(&members) => Arc::clone(earlier),
+                Some(_) | None => Arc::new(Pool::new(members, rules)),
             };
             audiences.pools.insert(number, pool);
         }
@@ -114,13 +116,14 @@ impl Audiences {
 
     /// Returns the audiences of a client. How they are divided depends only on its own rules.
     pub(super) fn of(&self, subject: Subject<'_>) -> Membership<'_> {
-        let mut audiences = self.matching(subject);
-        audiences.sort_by_key(|audience| Reverse(audience.indexes.len()));
+        let audiences = self.matching(subject);
+        let with_pool = audiences.iter().filter(|it| it.pool.is_some());
+        let needs_pools = with_pool.count() > SEPARATE_AUDIENCES_MAX;
         let (mut separate, mut pooled) = (Vec::new(), BTreeMap::new());
         for audience in audiences {
             let pool = audience.pool.and_then(|it| self.pools.get_key_value(&it));
             match pool {
-                Some((number, pool)) if separate.len() >= SEPARATE_AUDIENCES_MAX => {
+                Some((number, pool)) if needs_pools => {
                     let (_, members) = pooled.entry(number).or_insert((pool, Vec::new()));
                     members.push(audience);
                 }
@@ -172,9 +175,15 @@ fn unchanged_audience<'a>(
 
 impl Audience {
     /// Indexes rules, each of which follows its index in the ACL.
-    pub(super) fn new(rules: &[(usize, &AclRule)]) -> Self {
-        let (mut shared, mut templates) = (Vec::new(), Vec::new());
-        for &(index, rule) in rules {
+    fn new(rules: &[(usize, &AclRule)]) -> Self {
+        Self::of_members(rules.iter().map(|&(index, rule)| (index, 0, rule)))
+    }
+
+    /// Indexes rules, each of which follows its index in the ACL and the number of its member in a pool.
+    pub(super) fn of_members<'a>(rules: impl Iterator<Item = (usize, u32, &'a AclRule)>) -> Self {
+        let (mut indexes, mut shared, mut templates) = (Vec::new(), Vec::new(), Vec::new());
+        for (index, member, rule) in rules {
+            indexes.push(index);
             let with_filters = |matching, filters| Rule {
                 position: Position::General(index),
                 effect: Effect {
@@ -184,6 +193,7 @@ impl Audience {
                     qos: QosSet::ALL,
                     retain: None,
                 },
+                member,
                 filters,
             };
             if rule.topics.iter().any(|topic| has_placeholder(topic)) {
@@ -199,7 +209,7 @@ impl Audience {
             }
         }
         Self {
-            indexes: rules.iter().map(|(index, _)| *index).collect(),
+            indexes: indexes.into(),
             pool: None,
             shared: RuleList::group(shared),
             templates: Templates::group(&templates),

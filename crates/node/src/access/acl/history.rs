@@ -11,17 +11,47 @@ use tokio::time::Instant;
 use super::placeholders::Names;
 use super::{Acl, Rights, Subject};
 
-/// The maximum number of earlier ACLs. Older ones become unknown.
+/// The memory for earlier ACLs, beyond which the oldest become unknown. Their size also determines
+/// how long it takes to compile the earlier rights of a client.
+const EARLIER_BYTES_MAX: usize = 32 << 20;
+/// Each ACL counts as at least this share of that memory, because each client holds rights for it.
 const EARLIER_MAX: usize = 64;
+/// The memory of a rule and of a filter in addition to their text, including their indexes.
+const RULE_BYTES: usize = 256;
+const FILTER_BYTES: usize = 128;
 
 /// The recent changes of the ACL on this node.
 #[derive(Clone, Debug)]
 pub(crate) struct AclHistory {
-    /// Replaced ACLs with the time of their replacement, oldest first.
-    earlier: VecDeque<(Instant, Arc<Acl>)>,
+    /// Replaced ACLs, oldest first.
+    earlier: VecDeque<Replaced>,
     /// The last change before which any client may have had any right: the start of the process, a
     /// change of groups, or one that no longer fits into `earlier`.
     unknown_before: Instant,
+}
+
+/// An ACL that is no longer in effect.
+#[derive(Clone, Debug)]
+struct Replaced {
+    at: Instant,
+    acl: Arc<Acl>,
+    /// What it counts toward [`EARLIER_BYTES_MAX`].
+    bytes: usize,
+}
+
+impl Replaced {
+    fn now(acl: &Arc<Acl>) -> Self {
+        let mut bytes = acl.rules.len() * RULE_BYTES;
+        for filter in acl.rules.iter().flat_map(|rule| &*rule.topics) {
+            bytes += FILTER_BYTES + filter.len();
+        }
+        Self {
+            at: Instant::now(),
+            acl: Arc::clone(acl),
+            // The last change must be known, however large the ACL is.
+            bytes: bytes.clamp(EARLIER_BYTES_MAX / EARLIER_MAX, EARLIER_BYTES_MAX),
+        }
+    }
 }
 
 /// What one client was allowed to receive recently.
@@ -53,14 +83,13 @@ impl AclHistory {
 
     /// Records that `replaced` is no longer in effect, and discards entries older than `grace`.
     pub(crate) fn record(&mut self, replaced: &Arc<Acl>, grace: Duration) {
-        self.earlier.retain(|(at, _)| at.elapsed() < grace);
-        if self.earlier.len() >= EARLIER_MAX
-            && let Some((at, _)) = self.earlier.pop_front()
+        self.earlier.retain(|it| it.at.elapsed() < grace);
+        self.earlier.push_back(Replaced::now(replaced));
+        while self.earlier.iter().map(|it| it.bytes).sum::<usize>() > EARLIER_BYTES_MAX
+            && let Some(oldest) = self.earlier.pop_front()
         {
-            self.unknown_before = self.unknown_before.max(at);
+            self.unknown_before = self.unknown_before.max(oldest.at);
         }
-        self.earlier
-            .push_back((Instant::now(), Arc::clone(replaced)));
     }
 
     /// Records a change that the earlier ACLs do not describe.
@@ -70,7 +99,7 @@ impl AclHistory {
 
     /// Returns whether anything has changed within `grace`.
     pub(crate) fn has_changed_within(&self, grace: Duration) -> bool {
-        let newest = self.earlier.back().map(|(at, _)| *at);
+        let newest = self.earlier.back().map(|it| it.at);
         newest
             .into_iter()
             .chain([self.unknown_before])
@@ -79,10 +108,10 @@ impl AclHistory {
 
     /// Compiles the rights that a client has had within `grace`.
     pub(crate) fn rights(&self, subject: Subject<'_>, grace: Duration) -> EarlierRights {
-        let earlier = self.earlier.iter().filter(|(at, _)| at.elapsed() < grace);
+        let earlier = self.earlier.iter().filter(|it| it.at.elapsed() < grace);
         let names = Names::of(subject);
         let mut rights: Vec<(Instant, Rights)> = Vec::new();
-        for (at, acl) in earlier.rev() {
+        for Replaced { at, acl, .. } in earlier.rev() {
             let mut older = Rights::with_names(acl, subject, &names);
             if let Some((_, newer)) = rights.last() {
                 if older == *newer {
@@ -155,13 +184,13 @@ mod tests {
 
         history.record(&allowing("a"), GRACE);
         assert!(history.has_changed_within(GRACE));
-        let until = history.earlier[0].0 + GRACE;
+        let until = history.earlier[0].at + GRACE;
         assert_eq!(
             withholding(&history, "a"),
             Some(Withholding::Allowed { until })
         );
         assert_eq!(withholding(&history, "b"), None);
-        history.earlier[0].0 -= GRACE;
+        history.earlier[0].at -= GRACE;
         assert_eq!(withholding(&history, "a"), None);
     }
 
@@ -170,7 +199,7 @@ mod tests {
         let mut history = AclHistory::new();
         history.unknown_before -= GRACE;
         history.record(&allowing("a"), GRACE);
-        let until = history.earlier[0].0 + GRACE;
+        let until = history.earlier[0].at + GRACE;
         for _ in 0..EARLIER_MAX {
             history.record(&allowing("b"), GRACE);
         }
@@ -178,6 +207,25 @@ mod tests {
             withholding(&history, "a"),
             Some(Withholding::Unknown { until })
         );
+    }
+
+    #[test]
+    fn fewer_large_acls_are_kept_but_always_the_last() {
+        let kept = |filters: usize| {
+            let topics = vec!["a"; filters];
+            let acl = Arc::new(Acl::of(vec![rule(
+                Permission::Allow,
+                Who::All,
+                "s",
+                &topics,
+            )]));
+            let mut history = AclHistory::new();
+            for _ in 0..2 * EARLIER_MAX {
+                history.record(&acl, GRACE);
+            }
+            history.earlier.len()
+        };
+        assert_eq!([1, 25_000, 300_000].map(kept), [EARLIER_MAX, 10, 1]);
     }
 
     #[test]

@@ -45,6 +45,8 @@ pub(super) enum Matching {
 pub(super) struct Rule {
     pub(super) position: Position,
     pub(super) effect: Effect,
+    /// In a pool, the number of the member that the rule belongs to. Otherwise 0.
+    pub(super) member: u32,
     pub(super) filters: Arc<[Box<str>]>,
 }
 
@@ -74,10 +76,36 @@ pub(super) struct RuleList {
     /// Each rule, after the number of filters that precede it in the list.
     rules: Box<[(usize, Rule)]>,
     index: FilterIndex,
+    /// The run of each filter. Empty if all rules belong to member 0.
+    runs: Box<[Run]>,
     /// Set for a list of templates.
     variable_levels: Option<VariableLevels>,
     /// Identifies the filters of each rule, regardless of its position.
     digest: [u8; 32],
+}
+
+/// Consecutive filters of a list that belong to one member of a pool.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Run {
+    pub(super) member: u32,
+    /// The number of the first filter after the run.
+    pub(super) end: u32,
+}
+
+/// Returns the run of each filter of the numbered rules of a list.
+fn runs_of(rules: &[(usize, Rule)]) -> Box<[Run]> {
+    let mut runs = Vec::new();
+    if rules.iter().any(|(_, rule)| rule.member != 0) {
+        for of_member in rules.chunk_by(|(_, one), (_, other)| one.member == other.member) {
+            let Some((before, last)) = of_member.last() else {
+                continue;
+            };
+            let filters = before + last.filters.len();
+            let (member, end) = (last.member, u32::try_from(filters).unwrap_or(u32::MAX));
+            runs.resize(filters, Run { member, end });
+        }
+    }
+    runs.into()
 }
 
 impl RuleList {
@@ -111,6 +139,7 @@ impl RuleList {
         Self {
             effect,
             index: FilterIndex::new(&filters),
+            runs: runs_of(&numbered),
             variable_levels: has_templates.then(|| VariableLevels::of(&filters)),
             rules: numbered.into(),
             digest: digest.finalize().into(),
@@ -138,16 +167,20 @@ impl RuleList {
             .partition_point(|(_, rule)| rule.position < position)
     }
 
-    /// Returns a rule, and the number of its first filter. Rules and filters are numbered from 0.
-    pub(super) fn rule(&self, number: usize) -> Option<(usize, &Rule)> {
-        let (first_filter, rule) = self.rules.get(number)?;
-        Some((*first_filter, rule))
+    /// Returns a filter and its rule. The filters of a list are numbered from 0.
+    pub(super) fn filter(&self, number: usize) -> Option<(&Rule, &str)> {
+        let after = self.rules.partition_point(|(before, _)| *before <= number);
+        let (before, rule) = self.rules.get(after.checked_sub(1)?)?;
+        Some((rule, rule.filters.get(number - before)?))
     }
 
-    /// Returns the number of the rule that a filter belongs to.
-    pub(super) fn rule_with_filter(&self, filter: usize) -> usize {
-        let after = self.rules.partition_point(|(before, _)| *before <= filter);
-        after.saturating_sub(1)
+    /// Returns the run that contains a filter.
+    pub(super) fn run_of(&self, filter: usize) -> Run {
+        let whole_list = Run {
+            member: 0,
+            end: u32::MAX,
+        };
+        self.runs.get(filter).copied().unwrap_or(whole_list)
     }
 
     /// Returns the numbers of the filters that may have `relation` to `wanted`, in order.

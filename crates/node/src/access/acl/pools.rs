@@ -2,29 +2,29 @@
 //!
 //! A check searches each list of its client, so one list per group would make a check slower with
 //! each group. Instead, the audiences are divided among a few *pools*. A pool indexes all rules of its
-//! audiences once, and a client holds only the numbers of the rules that apply to it.
+//! audiences once, and a client holds only one bit for each audience.
 //!
-//! A pool is indexed when the first client needs it. There are several, so that an ACL shares most of
-//! its pools with the ACL that it replaces.
+//! There are several pools, so that an ACL shares most of them with the ACL that it replaces.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::iter::zip;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use super::audiences::Audience;
 use super::placeholders::Names;
-use super::selection::Selection;
+use super::selection::{Members, Selection};
 use crate::config::{AclRule, Who};
 
 /// The number of pools of an ACL.
 pub(super) const POOLS: u8 = 8;
 
 /// Some audiences of an ACL.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Pool {
-    pub(super) members: Vec<Arc<Audience>>,
+    /// Ordered by their first rule.
+    members: Vec<Arc<Audience>>,
     /// The rules of all members.
-    merged: OnceLock<Audience>,
+    merged: Audience,
 }
 
 /// Returns the number of the pool for `who`, or `None` if a client can match only one `who` of its kind.
@@ -42,38 +42,38 @@ pub(super) fn pool_number(who: &Who) -> Option<u8> {
 }
 
 impl Pool {
-    /// Returns whether two pools have the same rules at the same positions.
-    pub(super) fn has_members_of(&self, other: &Self) -> bool {
-        self.members.len() == other.members.len()
-            && zip(&self.members, &other.members).all(|(own, other)| Arc::ptr_eq(own, other))
+    /// Indexes the rules of `members`, which are ordered by their first rule. `rules` is the whole ACL.
+    pub(super) fn new(members: Vec<Arc<Audience>>, rules: &[AclRule]) -> Self {
+        let mut numbered = Vec::new();
+        for (member, audience) in zip(0.., &members) {
+            for &index in &audience.indexes {
+                numbered.extend(rules.get(index).map(|rule| (index, member, rule)));
+            }
+        }
+        numbered.sort_unstable_by_key(|(index, ..)| *index);
+        let merged = Audience::of_members(numbered.into_iter());
+        Self { members, merged }
     }
 
-    /// Returns the rules of `audiences`, which are some of the members. `rules` is the whole ACL.
-    pub(super) fn select(
-        &self,
-        audiences: &[&Arc<Audience>],
-        rules: &[AclRule],
-        names: &Names,
-    ) -> Vec<Selection> {
-        let merged = self.merged.get_or_init(|| {
-            let indexes = indexes_of(&self.members).into_iter();
-            let numbered = indexes.filter_map(|index| Some((index, rules.get(index)?)));
-            Audience::new(&Vec::from_iter(numbered))
-        });
-        let selected = indexes_of(audiences.iter().copied());
-        let lists = merged.lists_for(names).into_iter();
+    /// Returns whether the pool was built from exactly these audiences.
+    pub(super) fn consists_of(&self, members: &[Arc<Audience>]) -> bool {
+        self.members.len() == members.len()
+            && zip(&self.members, members).all(|(own, other)| Arc::ptr_eq(own, other))
+    }
+
+    /// Returns the rules of `audiences`, which are some of the members.
+    pub(super) fn select(&self, audiences: &[&Arc<Audience>], names: &Names) -> Vec<Selection> {
+        let number_of = |audience: &&Arc<Audience>| {
+            let first_rule = audience.indexes.first();
+            let members = &self.members;
+            members
+                .binary_search_by_key(&first_rule, |it| it.indexes.first())
+                .ok()
+        };
+        let members = Members::new(audiences.iter().filter_map(number_of));
+        let lists = self.merged.lists_for(names).into_iter();
         lists
-            .filter_map(|list| Selection::of(list, &selected))
+            .filter_map(|list| Selection::of(list, &members))
             .collect()
     }
-}
-
-/// Returns the indexes that the rules of some audiences have in the ACL, in ascending order.
-fn indexes_of<'a>(audiences: impl IntoIterator<Item = &'a Arc<Audience>>) -> Vec<usize> {
-    let mut indexes = Vec::new();
-    for audience in audiences {
-        indexes.extend_from_slice(&audience.indexes);
-    }
-    indexes.sort_unstable();
-    indexes
 }

@@ -163,7 +163,7 @@ impl Rights {
     /// Saves memory where the client has the same selections under another ACL.
     pub(super) fn share_selections_with(&mut self, other: &Self) {
         for (own, other) in zip(self.lists.iter_mut().flatten(), other.lists()) {
-            own.share_numbers_with(other);
+            own.share_members_with(other);
         }
     }
 
@@ -505,12 +505,12 @@ mod tests {
         let of = |numbers| Rights::new(&acl, member(&groups(numbers)));
         let pooled = |rights: &Rights| rights.lists().filter(|list| !list.is_all()).count();
         assert_eq!(pooled(&of(0..SEPARATE_AUDIENCES_MAX)), 0);
-        assert_eq!(pooled(&of(0..SEPARATE_AUDIENCES_MAX + 1)), 1);
+        assert_ne!(pooled(&of(0..SEPARATE_AUDIENCES_MAX + 1)), 0);
 
         let (one, other) = (of(0..600), of(400..1_000));
         assert_eq!(pooled(&one), usize::from(POOLS));
-        assert_eq!(one.lists().count(), SEPARATE_AUDIENCES_MAX + pooled(&one));
-        for own in one.lists().filter(|list| !list.is_all()) {
+        assert_eq!(one.lists().count(), pooled(&one));
+        for own in one.lists() {
             assert!(other.lists().any(|it| Arc::ptr_eq(&it.list, &own.list)));
         }
         for number in 0..1_000 {

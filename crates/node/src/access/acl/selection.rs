@@ -9,39 +9,51 @@ use router::{covers, overlap};
 use super::list::{Effect, Matching, Position, Rule, RuleList};
 use super::placeholders::Names;
 
+/// Some members of a pool, as one bit for each.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Members(Arc<[u8]>);
+
+impl Members {
+    /// Returns the set of `numbers`.
+    pub(super) fn new(numbers: impl Iterator<Item = usize>) -> Self {
+        let mut bytes = Vec::new();
+        for number in numbers {
+            bytes.resize(bytes.len().max(number / 8 + 1), 0);
+            if let Some(byte) = bytes.get_mut(number / 8) {
+                *byte |= 1 << (number % 8);
+            }
+        }
+        Self(bytes.into())
+    }
+
+    fn contains(&self, number: u32) -> bool {
+        let byte = self.0.get(number as usize / 8);
+        byte.is_some_and(|byte| byte & (1 << (number % 8)) != 0)
+    }
+}
+
 /// Some or all rules of a list. Never empty.
 #[derive(Debug)]
 pub(super) struct Selection {
     pub(super) list: Arc<RuleList>,
-    /// The numbers of the selected rules in ascending order. `None` selects all.
-    numbers: Option<Arc<[u32]>>,
+    /// The members whose rules are selected, if the list belongs to a pool.
+    members: Option<Members>,
 }
 
 impl Selection {
     /// Selects every rule of a list.
     pub(super) fn all(list: Arc<RuleList>) -> Self {
-        let numbers = None;
-        Self { list, numbers }
+        let members = None;
+        Self { list, members }
     }
 
-    /// Selects the rules that have one of the ascending `indexes` in the ACL, if there are any.
-    pub(super) fn of(list: Arc<RuleList>, indexes: &[usize]) -> Option<Self> {
-        let mut numbers = Vec::new();
-        for index in indexes {
-            let position = Position::General(*index);
-            let number = list.count_before(position);
-            if list
-                .rule(number)
-                .is_some_and(|(_, rule)| rule.position == position)
-            {
-                numbers.extend(u32::try_from(number));
-            }
-        }
-        if numbers.is_empty() {
+    /// Selects the rules that some members have in a list of their pool, if there are any.
+    pub(super) fn of(list: Arc<RuleList>, members: &Members) -> Option<Self> {
+        if !list.rules().any(|rule| members.contains(rule.member)) {
             return None;
         }
-        let numbers = Some(numbers.into());
-        Some(Self { list, numbers })
+        let members = Some(members.clone());
+        Some(Self { list, members })
     }
 
     pub(super) fn effect(&self) -> Effect {
@@ -50,22 +62,16 @@ impl Selection {
 
     /// Returns whether the list has only rules of this client.
     pub(super) fn is_all(&self) -> bool {
-        self.numbers.is_none()
+        self.members.is_none()
     }
 
     /// Returns the selected rules in order.
     pub(super) fn rules(&self) -> impl Iterator<Item = &Rule> {
-        let count = match &self.numbers {
-            Some(numbers) => numbers.len(),
-            None => self.list.rules().len(),
-        };
-        (0..count).filter_map(|place| {
-            let number = match &self.numbers {
-                Some(numbers) => *numbers.get(place)? as usize,
-                None => place,
-            };
-            self.list.rule(number).map(|(_, rule)| rule)
-        })
+        self.list.rules().filter(|rule| self.selects(rule.member))
+    }
+
+    fn selects(&self, member: u32) -> bool {
+        self.members.as_ref().is_none_or(|it| it.contains(member))
     }
 
     /// Returns whether two selections have the same rules, whatever their positions.
@@ -73,16 +79,19 @@ impl Selection {
         if self.is_all() && other.is_all() {
             return self.list.content() == other.list.content();
         }
+        if Arc::ptr_eq(&self.list, &other.list) && self.members == other.members {
+            return true;
+        }
         let filters = other.rules().map(|rule| &rule.filters);
         self.effect() == other.effect()
             && self.is_all() == other.is_all()
             && self.rules().map(|rule| &rule.filters).eq(filters)
     }
 
-    /// Saves memory if `other` selects the same numbers.
-    pub(super) fn share_numbers_with(&mut self, other: &Self) {
-        if self.numbers == other.numbers {
-            self.numbers.clone_from(&other.numbers);
+    /// Saves memory if `other` selects the same members.
+    pub(super) fn share_members_with(&mut self, other: &Self) {
+        if self.members == other.members {
+            self.members.clone_from(&other.members);
         }
     }
 
@@ -120,21 +129,16 @@ impl Selection {
         found.filter_map(|(rule, filter)| Some((rule.position, rule.resolve(filter, names)?)))
     }
 
-    /// Returns the next filter of a search that belongs to a selected rule. The search skips all rules
-    /// of other clients up to the next selected rule at once.
+    /// Returns the next filter of a search that belongs to a selected rule. Passing over the rules of
+    /// another member takes a few instructions, and reads none of them.
     fn next_selected(&self, search: &mut Candidates<'_>) -> Option<(&Rule, &str)> {
         loop {
             let filter = search.next()?;
-            let mut number = self.list.rule_with_filter(filter);
-            if let Some(numbers) = &self.numbers {
-                let place = numbers.partition_point(|selected| (*selected as usize) < number);
-                number = *numbers.get(place)? as usize;
+            let run = self.list.run_of(filter);
+            if self.selects(run.member) {
+                return self.list.filter(filter);
             }
-            let (first_filter, rule) = self.list.rule(number)?;
-            if filter >= first_filter {
-                return Some((rule, rule.filters.get(filter - first_filter)?));
-            }
-            search.skip_to(first_filter);
+            search.skip_to(run.end as usize);
         }
     }
 

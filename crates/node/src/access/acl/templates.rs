@@ -62,6 +62,7 @@ impl Templates {
         let denies = |rule: &&Rule| rule.effect.permission == Permission::Deny;
         let covering = rules.iter().filter(denies).map(|rule| Rule {
             position: rule.position,
+            member: rule.member,
             effect: Effect {
                 matching: Matching::Filter,
                 ..rule.effect
