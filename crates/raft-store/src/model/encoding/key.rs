@@ -104,8 +104,8 @@ const END: u8 = 0x00;
 /// A name above this length is not repeated for each delivery or job in a save. A save holds each key
 /// about three times, so a name of this length doubles the memory of a row.
 const SHORT_NAME_BYTES_MAX: usize = 128;
-/// The same for the rows with a filter, which may be large. A change to one row of a long name rewrites
-/// them all, so this is the default limit on client IDs.
+/// A client ID above this length is not repeated for each row with a filter in a save. Such rows may be
+/// large, and a change to one rewrites them all, so no ID within the default limit exceeds this length.
 pub(crate) const REPEATED_NAME_BYTES_MAX: usize = 1024;
 
 /// The key of every wrapped row in a backup: [`INBOUND`], a reserved client ID, and [`END`].
