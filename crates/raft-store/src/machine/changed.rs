@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use codec::ClientId;
 use session::Output;
 
-use crate::model::encoding::REPEATED_NAME_BYTES_MAX;
+use crate::model::encoding::SHORT_NAME_BYTES_MAX;
 use crate::model::state::StateKey;
 
 /// The cost of saving a changed row, expressed in bytes: its memory until then, and the time that
@@ -16,8 +16,8 @@ pub(super) const ROW_BYTES: usize = 512;
 #[derive(Debug, Default)]
 pub(super) struct ChangedKeys {
     keys: BTreeSet<StateKey>,
-    /// The size of the names that the changed rows repeat.
-    name_bytes: usize,
+    /// The size of the names and Subscription Identifiers that the changed rows repeat.
+    repeated_bytes: usize,
     /// About the cost of the deliveries in flight that are too new to have a key here.
     new_delivery_bytes: usize,
 }
@@ -30,10 +30,10 @@ impl ChangedKeys {
         | StateKey::Subscription(client_id, _)
         | StateKey::RetainedRest(client_id, _) = &key
         {
-            name_bytes = repeated_bytes(client_id);
+            name_bytes = id_bytes_per_row(client_id);
         }
         if self.keys.insert(key) {
-            self.count_name(name_bytes);
+            self.count_repeated(name_bytes);
         }
     }
 
@@ -42,15 +42,18 @@ impl ChangedKeys {
         self.keys.remove(key);
     }
 
-    /// Counts a name that the value of a changed row repeats.
-    pub(super) fn count_name(&mut self, bytes: usize) {
-        self.name_bytes = self.name_bytes.saturating_add(bytes);
+    /// Counts bytes that a changed row repeats.
+    pub(super) fn count_repeated(&mut self, bytes: usize) {
+        self.repeated_bytes = self.repeated_bytes.saturating_add(bytes);
     }
 
     /// Counts a new delivery for as long as it is in flight. `unsaved_from` is the first position of
     /// its session that has never been saved.
     pub(super) fn follow(&mut self, client_id: &ClientId, output: &Output, unsaved_from: u64) {
-        let bytes = ROW_BYTES.saturating_add(repeated_bytes(client_id));
+        let bytes = ROW_BYTES.saturating_add(id_bytes_per_row(client_id));
+        if let Output::Send { delivery, .. } = output {
+            self.count_repeated(delivery.identifier_bytes());
+        }
         if let Output::Send {
             position: Some(position),
             ..
@@ -68,7 +71,7 @@ impl ChangedKeys {
     /// Returns the approximate cost of saving the changes, in bytes.
     pub(super) fn cost_bytes(&self) -> usize {
         let rows = self.keys.len().saturating_mul(ROW_BYTES);
-        rows.saturating_add(self.name_bytes)
+        rows.saturating_add(self.repeated_bytes)
             .saturating_add(self.new_delivery_bytes)
     }
 
@@ -85,6 +88,41 @@ impl Extend<StateKey> for ChangedKeys {
 }
 
 /// Returns at most how many bytes of a client ID a save holds for each row of its session.
-fn repeated_bytes(client_id: &ClientId) -> usize {
-    client_id.as_str().len().min(REPEATED_NAME_BYTES_MAX)
+fn id_bytes_per_row(client_id: &ClientId) -> usize {
+    client_id.as_str().len().min(SHORT_NAME_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::{PacketId, Qos, SubscriptionIdentifier};
+    use session::{Body, BodyRef, Delivery};
+
+    use super::*;
+
+    #[test]
+    fn the_subscription_identifiers_of_a_delivery_count_toward_a_save() {
+        let cost = |identifiers: usize| {
+            let body = BodyRef {
+                id: 1,
+                size_bytes: 1,
+                expires_at: None,
+            };
+            let delivery = Delivery {
+                body: Body::Stored(body),
+                qos: Qos::AtLeastOnce,
+                retain: false,
+                identifiers: vec![SubscriptionIdentifier::new(1).unwrap(); identifiers],
+                share: None,
+            };
+            let output = Output::Send {
+                position: Some(1),
+                packet_id: Some(PacketId::MIN),
+                delivery,
+            };
+            let mut changed = ChangedKeys::default();
+            changed.follow(&ClientId::new("c").unwrap(), &output, 1);
+            changed.cost_bytes()
+        };
+        assert_eq!(cost(1_000), cost(0) + 4_000);
+    }
 }

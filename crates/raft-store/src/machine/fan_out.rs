@@ -295,7 +295,7 @@ impl Machine {
             }
         }
         self.changes
-            .count_name(upto.as_ref().map_or(0, |after| after.as_str().len()));
+            .count_repeated(upto.as_ref().map_or(0, |after| after.as_str().len()));
         let pass = upto.map(|after| Pass {
             messages: u32::try_from(messages.len()).unwrap_or(u32::MAX),
             after,

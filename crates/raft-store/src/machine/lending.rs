@@ -262,7 +262,7 @@ impl Machine {
     /// Passes a loan to a connection as an effect, or to a session of this shard by a call. For a
     /// session of another shard, it only changes the counter that the relay task watches.
     fn pass_loan(&mut self, member: MemberId, loan: Loan, effects: &mut Vec<Effect>) {
-        self.changes.count_name(excess_bytes(&loan.group));
+        self.changes.count_repeated(excess_bytes(&loan.group));
         if !member.is_hosted {
             self.bodies.prefetch(loan.job.body.id);
             effects.extend(self.loan_effect(member, loan));

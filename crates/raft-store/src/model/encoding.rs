@@ -56,7 +56,7 @@ use prost::Message;
 pub use batch::{BATCH_FORMAT, decode_batch, encode_batch, is_step};
 pub use changes::{Change, Changes};
 pub use command::{decode_command, encode_command};
-pub(crate) use key::REPEATED_NAME_BYTES_MAX;
+pub(crate) use key::SHORT_NAME_BYTES_MAX;
 pub use key::{KeyRange, body_key, decode_key, encode_key, retained_key, split_long_name};
 pub use message::{decode_message, encode_message, message_from_proto, message_to_proto};
 pub use record::{decode_body, decode_record, encode_record};

@@ -101,12 +101,8 @@ const TARGET_UNPLACED: u8 = 0x03;
 /// Terminates a client ID, which cannot contain this byte.
 const END: u8 = 0x00;
 
-/// A name above this length is not repeated for each delivery or job in a save. A save holds each key
-/// about three times, so a name of this length doubles the memory of a row.
-const SHORT_NAME_BYTES_MAX: usize = 128;
-/// A client ID above this length is not repeated for each row with a filter in a save. Such rows may be
-/// large, and a change to one rewrites them all, so no ID within the default limit exceeds this length.
-pub(crate) const REPEATED_NAME_BYTES_MAX: usize = 1024;
+/// A client ID or group name above this length is not repeated for each of its rows in a save.
+pub(crate) const SHORT_NAME_BYTES_MAX: usize = 1024;
 
 /// The key of every wrapped row in a backup: [`INBOUND`], a reserved client ID, and [`END`].
 pub(super) const WRAPPED_KEY: &[u8] = b"\x70$admin/wrapped\0";
@@ -160,16 +156,13 @@ pub fn body_key(id: u64) -> Vec<u8> {
 #[must_use]
 pub fn split_long_name(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let (kind, after_kind) = key.split_first()?;
-    let short_bytes_max = match *kind {
-        DELIVERY | JOB => SHORT_NAME_BYTES_MAX,
-        SUBSCRIPTION | RETAINED_REST => REPEATED_NAME_BYTES_MAX,
-        _ => return None,
-    };
-    if after_kind.len() <= short_bytes_max {
+    if after_kind.len() <= SHORT_NAME_BYTES_MAX
+        || ![SUBSCRIPTION, DELIVERY, RETAINED_REST, JOB].contains(kind)
+    {
         return None;
     }
     let name_len = CStr::from_bytes_until_nul(after_kind).ok()?.count_bytes();
-    if name_len <= short_bytes_max {
+    if name_len <= SHORT_NAME_BYTES_MAX {
         return None;
     }
     // The kind precedes the name, and the terminator follows it.

@@ -258,22 +258,6 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_long_above_128_bytes_for_deliveries_and_above_1024_for_subscriptions() {
-        let are_packed = |name_bytes: usize| {
-            let client_id = ClientId::new(&"x".repeat(name_bytes)).unwrap();
-            let keys = [
-                StateKey::Delivery(client_id.clone(), 0),
-                StateKey::Subscription(client_id, "t".try_into().unwrap()),
-            ];
-            keys.map(|key| split_long_name(&encode_key(&key)).is_some())
-        };
-        assert_eq!(
-            [128, 129, 1_024, 1_025].map(are_packed),
-            [[false, false], [true, false], [true, false], [true, true]]
-        );
-    }
-
-    #[test]
     fn below_version_9_only_a_write_that_would_exhaust_the_memory_packs_rows() {
         let mut tested = Tested::new();
         tested.cluster_version = 8;
