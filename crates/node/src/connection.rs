@@ -287,6 +287,7 @@ impl Connection {
         }
         self.report_to_groups();
         self.report_backlog();
+        self.client.earlier_rights = None;
         Ok(has_lease)
     }
 

@@ -6,7 +6,7 @@ use testkit::{Cluster, ClusterOptions, ConnectOptions};
 
 use crate::harness::access::call;
 use crate::harness::bulk::Bulk;
-use crate::harness::scene::options;
+use crate::harness::scene::{options, publisher};
 
 const GROUPS: usize = 500;
 const FILTERS_PER_GROUP: usize = 48;
@@ -50,4 +50,55 @@ async fn the_members_of_many_groups_share_the_index_of_their_filters() {
     }
     let growth = cluster.peak_resident_bytes(1) - peak_before;
     assert!(growth < GROWTH_BYTES_MAX, "{growth} bytes");
+}
+
+#[tokio::test]
+async fn sessions_with_withheld_messages_hold_no_copy_of_their_earlier_rights() {
+    const SESSIONS: usize = 800;
+    let name = "sessions_with_withheld_messages_hold_no_copy_of_their_earlier_rights";
+    let one_node = ClusterOptions {
+        nodes: 1,
+        ..options()
+    };
+    let cluster = Cluster::start(name, one_node).await;
+    let session =
+        |number| ConnectOptions::persistent(format!("abcdefgh-{number}"), ProtocolVersion::V5);
+    let filters = ["withheld".to_owned(), "allowed".to_owned()];
+    for number in 0..SESSIONS {
+        let mut client = Bulk::connect(cluster.mqtt(1), &session(number)).await;
+        client.subscribe(&filters, Qos::AtLeastOnce).await;
+        client.disconnect().await;
+    }
+    let mut sender = publisher(&cluster, 1, "sender", ProtocolVersion::V5).await;
+    for (id, topic) in (1..).zip(&filters) {
+        sender.publish_qos1(id, topic, "queued").await;
+    }
+    // Each kind of rule is a list of its own, for each pattern and each edition.
+    for edition in 0..64 {
+        let mut rules = vec![json!({"who": "all", "allow": ["subscribe"], "topics": ["allowed"]})];
+        for letter in 'a'..='h' {
+            for effect in ["allow", "deny"] {
+                for actions in [&["publish"][..], &["subscribe"], &["publish", "subscribe"]] {
+                    let topics = [format!("x/{edition}"), format!("x/{edition}/%c")];
+                    let who = format!("client:*{letter}*");
+                    rules.push(json!({"who": who, effect: actions, "topics": topics}));
+                }
+            }
+        }
+        let rules = json!({ "rules": rules });
+        let (status, body) = call(cluster.admin(1), ("PUT", "/rules"), &rules).await;
+        assert_eq!(status, 200, "{body}");
+    }
+    let peak_before = cluster.peak_resident_bytes(1);
+
+    let mut clients = Vec::new();
+    for number in 0..SESSIONS {
+        let mut client = Bulk::connect(cluster.mqtt(1), &session(number)).await;
+        let topic = client.take().await.unwrap().topic.unwrap();
+        assert_eq!(topic.as_str(), "allowed");
+        clients.push(client);
+    }
+    // The earlier rights of all sessions would take over 100 MiB.
+    let growth = cluster.peak_resident_bytes(1) - peak_before;
+    assert!(growth < 60 << 20, "{growth} bytes");
 }

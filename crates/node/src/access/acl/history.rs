@@ -14,11 +14,12 @@ use super::{Acl, Rights, Subject};
 /// The memory for earlier ACLs, beyond which the oldest become unknown. Their size also determines
 /// how long it takes to compile the earlier rights of a client.
 const EARLIER_BYTES_MAX: usize = 32 << 20;
-/// Each ACL counts as at least this share of that memory, because each client holds rights for it.
+/// Each ACL counts as at least this share of that memory, because a check of earlier rights reads each.
 const EARLIER_MAX: usize = 64;
-/// The memory of a rule and of a filter in addition to their text, including their indexes.
+/// The memory of a rule, a filter and a level in addition to their text, including their indexes.
 const RULE_BYTES: usize = 256;
-const FILTER_BYTES: usize = 128;
+const FILTER_BYTES: usize = 48;
+const LEVEL_BYTES: usize = 48;
 
 /// The recent changes of the ACL on this node.
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ impl Replaced {
     fn now(acl: &Arc<Acl>) -> Self {
         let mut bytes = acl.rules.len() * RULE_BYTES;
         for filter in acl.rules.iter().flat_map(|rule| &*rule.topics) {
-            bytes += FILTER_BYTES + filter.len();
+            bytes += FILTER_BYTES + filter.len() + LEVEL_BYTES * filter.split('/').count();
         }
         Self {
             at: Instant::now(),
@@ -110,17 +111,9 @@ impl AclHistory {
     pub(crate) fn rights(&self, subject: Subject<'_>, grace: Duration) -> EarlierRights {
         let earlier = self.earlier.iter().filter(|it| it.at.elapsed() < grace);
         let names = Names::of(subject);
-        let mut rights: Vec<(Instant, Rights)> = Vec::new();
-        for Replaced { at, acl, .. } in earlier.rev() {
-            let mut older = Rights::with_names(acl, subject, &names);
-            if let Some((_, newer)) = rights.last() {
-                if older == *newer {
-                    continue;
-                }
-                older.share_selections_with(newer);
-            }
-            rights.push((*at + grace, older));
-        }
+        let compile = |it: &Replaced| (it.at + grace, Rights::with_names(&it.acl, subject, &names));
+        let mut rights = Vec::from_iter(earlier.rev().map(compile));
+        rights.dedup_by(|(_, older), (_, newer)| older == newer);
         EarlierRights {
             rights,
             unknown_until: self.unknown_before + grace,
@@ -211,8 +204,8 @@ mod tests {
 
     #[test]
     fn fewer_large_acls_are_kept_but_always_the_last() {
-        let kept = |filters: usize| {
-            let topics = vec!["a"; filters];
+        let kept = |(filter, count): (&str, usize)| {
+            let topics = vec![filter; count];
             let acl = Arc::new(Acl::of(vec![rule(
                 Permission::Allow,
                 Who::All,
@@ -225,7 +218,9 @@ mod tests {
             }
             history.earlier.len()
         };
-        assert_eq!([1, 25_000, 300_000].map(kept), [EARLIER_MAX, 10, 1]);
+        let deep = ["a"; 60].join("/");
+        let acls = [("a", 1), ("a/b", 25_000), (&deep, 1_600), ("a/b", 300_000)];
+        assert_eq!(acls.map(kept), [EARLIER_MAX, 9, 6, 1]);
     }
 
     #[test]

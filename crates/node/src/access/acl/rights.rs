@@ -160,13 +160,6 @@ impl Rights {
         self.lists.iter().flatten()
     }
 
-    /// Saves memory where the client has the same selections under another ACL.
-    pub(super) fn share_selections_with(&mut self, other: &Self) {
-        for (own, other) in zip(self.lists.iter_mut().flatten(), other.lists()) {
-            own.share_members_with(other);
-        }
-    }
-
     fn grant_ordinary(&self, filter: &str, qos: Qos) -> Grant {
         if !self.are_limited() {
             return Grant::Full;

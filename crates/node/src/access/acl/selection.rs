@@ -88,13 +88,6 @@ impl Selection {
             && self.rules().map(|rule| &rule.filters).eq(filters)
     }
 
-    /// Saves memory if `other` selects the same members.
-    pub(super) fn share_members_with(&mut self, other: &Self) {
-        if self.members == other.members {
-            self.members.clone_from(&other.members);
-        }
-    }
-
     /// Returns the first rule that decides on a topic, or on a whole filter.
     pub(super) fn first_covering(&self, wanted: &str, names: &Names) -> Option<Position> {
         match self.effect().matching {
