@@ -287,7 +287,6 @@ impl Connection {
         }
         self.report_to_groups();
         self.report_backlog();
-        self.client.earlier_rights = None;
         Ok(has_lease)
     }
 

@@ -53,9 +53,9 @@ async fn the_members_of_many_groups_share_the_index_of_their_filters() {
 }
 
 #[tokio::test]
-async fn sessions_with_withheld_messages_hold_no_copy_of_their_earlier_rights() {
+async fn sessions_with_withheld_messages_hold_only_their_latest_earlier_rights() {
     const SESSIONS: usize = 800;
-    let name = "sessions_with_withheld_messages_hold_no_copy_of_their_earlier_rights";
+    let name = "sessions_with_withheld_messages_hold_only_their_latest_earlier_rights";
     let one_node = ClusterOptions {
         nodes: 1,
         ..options()

@@ -50,8 +50,7 @@ pub(super) struct Client {
     pub(super) policy: Arc<AccessPolicy>,
     /// What the ACL rules allow the client to publish and receive.
     pub(super) rights: Rights,
-    /// What they allowed it to receive recently. This can be large, so it is compiled on first use and
-    /// kept only until the connection waits again.
+    /// What they allowed it to receive recently. Compiled on first use.
     pub(super) earlier_rights: Option<Box<EarlierRights>>,
     /// Whether they may deny some messages that match the client's subscriptions.
     pub(super) filters_deliveries: bool,

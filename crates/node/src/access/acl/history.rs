@@ -16,6 +16,9 @@ use super::{Acl, Rights, Subject};
 const EARLIER_BYTES_MAX: usize = 32 << 20;
 /// Each ACL counts as at least this share of that memory, because a check of earlier rights reads each.
 const EARLIER_MAX: usize = 64;
+/// The lists that the earlier rights of one connection may hold, beyond which older rights become
+/// unknown. They take about as much memory as the connection itself.
+const EARLIER_LISTS_MAX: usize = 256;
 /// The memory of a rule, a filter and a level in addition to their text, including their indexes.
 const RULE_BYTES: usize = 256;
 const FILTER_BYTES: usize = 48;
@@ -111,12 +114,23 @@ impl AclHistory {
     pub(crate) fn rights(&self, subject: Subject<'_>, grace: Duration) -> EarlierRights {
         let earlier = self.earlier.iter().filter(|it| it.at.elapsed() < grace);
         let names = Names::of(subject);
-        let compile = |it: &Replaced| (it.at + grace, Rights::with_names(&it.acl, subject, &names));
-        let mut rights = Vec::from_iter(earlier.rev().map(compile));
-        rights.dedup_by(|(_, older), (_, newer)| older == newer);
+        let mut rights: Vec<(Instant, Rights)> = Vec::new();
+        let (mut lists, mut unknown_before) = (0, self.unknown_before);
+        for Replaced { at, acl, .. } in earlier.rev() {
+            let older = Rights::with_names(acl, subject, &names);
+            if rights.last().is_some_and(|(_, newer)| *newer == older) {
+                continue;
+            }
+            lists += older.lists().count();
+            if lists > EARLIER_LISTS_MAX && !rights.is_empty() {
+                unknown_before = unknown_before.max(*at);
+                break;
+            }
+            rights.push((*at + grace, older));
+        }
         EarlierRights {
             rights,
-            unknown_until: self.unknown_before + grace,
+            unknown_until: unknown_before + grace,
         }
     }
 }
@@ -200,6 +214,29 @@ mod tests {
             withholding(&history, "a"),
             Some(Withholding::Unknown { until })
         );
+    }
+
+    #[test]
+    fn the_oldest_rights_of_a_client_with_many_lists_are_unknown_but_still_withhold() {
+        let after_changes = |changes: usize| {
+            let mut history = AclHistory::new();
+            history.unknown_before -= GRACE;
+            for change in 0..changes {
+                let (topic, mut rules) = (change.to_string(), Vec::new());
+                for pattern in ["c", "c*", "*c", "*"] {
+                    for actions in ["s", "ps"] {
+                        let who = Who::Client(pattern.to_owned());
+                        rules.push(rule(Permission::Allow, who, actions, &[&topic]));
+                    }
+                }
+                history.record(&Arc::new(Acl::of(rules)), GRACE);
+            }
+            (withholding(&history, "0"), history.earlier[0].at + GRACE)
+        };
+        let (found, until) = after_changes(EARLIER_LISTS_MAX / 8);
+        assert_eq!(found, Some(Withholding::Allowed { until }));
+        let (found, until) = after_changes(EARLIER_LISTS_MAX / 8 + 1);
+        assert_eq!(found, Some(Withholding::Unknown { until }));
     }
 
     #[test]
