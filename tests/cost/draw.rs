@@ -234,7 +234,9 @@ mod tests {
     #[test]
     fn a_few_hundred_seeds_draw_every_dimension() {
         let drawn = (0..300).flat_map(|seed| workload(seed).sizes.into_keys());
-        let all = all_dimensions().into_iter().chain([D::WillGroups]);
+        let all = all_dimensions()
+            .into_iter()
+            .chain([D::WillGroups, D::AclGroups]);
         assert_eq!(BTreeSet::from_iter(drawn), BTreeSet::from_iter(all));
     }
 }

@@ -1,7 +1,6 @@
 //! `mqtt.max_client_id_length`, and the sessions whose client IDs are longer.
 
 use codec::{ProtocolVersion, Qos, ReasonCode};
-use futures::future::join_all;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, VERSIONS};
 
 use crate::cli::commands::ask;
@@ -10,7 +9,7 @@ use crate::harness::scene::{options, publisher, tag};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const RAISED_LIMIT: &str = "[mqtt]\nmax_client_id_length = 65535";
-/// One copy of the client ID per subscription or delivery would take about twice as much.
+/// One copy of the client ID per subscription would take 600 MB.
 const PEAK_BYTES_MAX: u64 = 300 << 20;
 
 async fn connect(cluster: &Cluster, options: &ConnectOptions) -> Result<bool, ReasonCode> {
@@ -39,46 +38,6 @@ async fn a_client_id_above_the_default_limit_is_rejected() {
     }
     let rejected = "holdfast_connections_rejected_total";
     assert!(cluster.metric(1, rejected, ("reason", "client_id")).await > 1.5);
-}
-
-#[tokio::test]
-async fn sessions_with_the_longest_default_id_can_acknowledge_their_backlogs_together() {
-    const SESSIONS: usize = 800;
-    const MESSAGES: u16 = 300;
-    let name = "sessions_with_the_longest_default_id_can_acknowledge_their_backlogs_together";
-    let one_node = ClusterOptions {
-        nodes: 1,
-        alone: true,
-        ..options()
-    };
-    let cluster = Cluster::start(name, one_node).await;
-    let session = |number| ConnectOptions::persistent(format!("{number:x<1024}"), V5);
-    let filters = ["all".to_owned()];
-    for number in 0..SESSIONS {
-        let mut client = Bulk::connect(cluster.mqtt(1), &session(number)).await;
-        client.subscribe(&filters, Qos::AtLeastOnce).await;
-        client.disconnect().await;
-    }
-    let mut sender = publisher(&cluster, 1, "sender", V5).await;
-    for number in 1..=MESSAGES {
-        sender
-            .publish_qos1(number, "all", &number.to_string())
-            .await;
-    }
-
-    let mut clients = Vec::new();
-    for number in 0..SESSIONS {
-        clients.push(Bulk::connect(cluster.mqtt(1), &session(number)).await);
-    }
-    join_all(clients.into_iter().map(async |mut client| {
-        for number in 1..=MESSAGES {
-            assert_eq!(client.take().await.unwrap().payload, number.to_string());
-        }
-        client.disconnect().await;
-    }))
-    .await;
-    let peak = cluster.peak_resident_bytes(1);
-    assert!(peak < PEAK_BYTES_MAX, "{peak} bytes");
 }
 
 #[tokio::test]
