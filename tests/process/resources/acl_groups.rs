@@ -98,7 +98,6 @@ async fn sessions_with_withheld_messages_hold_only_their_latest_earlier_rights()
         assert_eq!(topic.as_str(), "allowed");
         clients.push(client);
     }
-    // The earlier rights of all sessions would take over 100 MiB.
     let growth = cluster.peak_resident_bytes(1) - peak_before;
     assert!(growth < 60 << 20, "{growth} bytes");
 }

@@ -46,7 +46,7 @@ pub(super) struct Audiences {
 /// The audiences of one client.
 pub(super) struct Membership<'a> {
     pub(super) separate: Vec<&'a Arc<Audience>>,
-    /// The other audiences, after their pool.
+    /// The other audiences, grouped by their pool.
     pub(super) pooled: Vec<(&'a Arc<Pool>, Vec<&'a Arc<Audience>>)>,
 }
 
@@ -174,12 +174,12 @@ fn unchanged_audience<'a>(
 }
 
 impl Audience {
-    /// Indexes rules, each of which follows its index in the ACL.
+    /// Indexes rules, given as pairs of the position in the ACL and the rule.
     fn new(rules: &[(usize, &AclRule)]) -> Self {
         Self::of_members(rules.iter().map(|&(index, rule)| (index, 0, rule)))
     }
 
-    /// Indexes rules, each of which follows its index in the ACL and the number of its member in a pool.
+    /// Indexes rules, each given as its position in the ACL, the number of its member in a pool, and the rule.
     pub(super) fn of_members<'a>(rules: impl Iterator<Item = (usize, u32, &'a AclRule)>) -> Self {
         let (mut indexes, mut shared, mut templates) = (Vec::new(), Vec::new(), Vec::new());
         for (index, member, rule) in rules {
