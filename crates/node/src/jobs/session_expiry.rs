@@ -24,9 +24,7 @@ pub(crate) async fn expire_sessions(cluster: &Cluster, shard: ShardId) {
             epoch: due.epoch,
         })
         .collect();
-    let costliest = commands.iter().map(Command::row_bytes).max().unwrap_or(0);
-    let batch_len = BATCH_COST_MAX.div_ceil(costliest.max(1));
-    for batch in commands.chunks(batch_len) {
+    for batch in batches(&commands) {
         let responses = propose_as_leader(cluster, shard, batch).await;
         if responses.is_empty() {
             return;
@@ -35,5 +33,31 @@ pub(crate) async fn expire_sessions(cluster: &Cluster, shard: ShardId) {
             .iter()
             .filter(|response| **response == Response::Done);
         expired.for_each(|_| count::session_expired());
+    }
+}
+
+/// Divides commands into batches that exceed [`BATCH_COST_MAX`] by at most one command.
+fn batches(commands: &[Command]) -> impl Iterator<Item = &[Command]> {
+    let costliest = commands.iter().map(Command::row_bytes).max().unwrap_or(0);
+    commands.chunks(BATCH_COST_MAX.div_ceil(costliest.max(1)))
+}
+
+#[cfg(test)]
+mod tests {
+    use codec::ClientId;
+    use raft_store::Epoch;
+
+    use super::*;
+
+    #[test]
+    fn only_the_expiries_of_long_client_ids_take_several_batches() {
+        let batch_count = |id_bytes: usize| {
+            let command = Command::ExpireSession {
+                client_id: ClientId::new(&"x".repeat(id_bytes)).unwrap(),
+                epoch: Epoch(1),
+            };
+            batches(&vec![command; EXPIRIES_MAX]).count()
+        };
+        assert_eq!([36, 1_024].map(batch_count), [1, 15]);
     }
 }

@@ -16,10 +16,6 @@ const ENDED_SESSION_COPIES: usize = 15;
 impl Command {
     /// Returns the cost of the rows that the command changes, expressed in bytes.
     #[must_use]
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "most commands change few rows"
-    )]
     pub fn row_bytes(&self) -> usize {
         match self {
             Self::Acknowledge {
@@ -41,9 +37,48 @@ impl Command {
                     reports.len().saturating_mul(ITEM_BYTES)
                 }
                 GroupCommand::Borrow(loans) => loans.len().saturating_mul(ITEM_BYTES),
-                _ => 0,
+                GroupCommand::Enroll(_)
+                | GroupCommand::Start { .. }
+                | GroupCommand::Joined(..)
+                | GroupCommand::Declare(..)
+                | GroupCommand::Report(..)
+                | GroupCommand::ReportsTaken(..)
+                | GroupCommand::SetStalled { .. }
+                | GroupCommand::WithdrawDeclines(..)
+                | GroupCommand::Return { .. }
+                | GroupCommand::DeadLetter { .. } => 0,
             },
-            _ => 0,
+            // These change few rows, or no more than their size or the work budget allows.
+            Self::Hello
+            | Self::Barrier
+            | Self::Compare
+            | Self::Step
+            | Self::NodeUp { .. }
+            | Self::NodeDown { .. }
+            | Self::Publish(..)
+            | Self::PublishShared(..)
+            | Self::ReceiveExactlyOnce(..)
+            | Self::SetRetained(..)
+            | Self::Admit { .. }
+            | Self::SetMembers(..)
+            | Self::SetSettings(..)
+            | Self::ImportSession(..)
+            | Self::Recover(..)
+            | Self::RaiseVersion { .. }
+            | Self::PublishWill(..)
+            | Self::Place { .. }
+            | Self::Claim { .. }
+            | Self::Release { .. }
+            | Self::SetWindow(..)
+            | Self::SetLayout(..)
+            | Self::SetQueueLimits(..)
+            | Self::ExpireMessages { .. }
+            | Self::MoveShared(..)
+            | Self::PurgeQueue { .. }
+            | Self::DeclareSink(..)
+            | Self::Fence { .. }
+            | Self::FenceEnd { .. }
+            | Self::Taken { .. } => 0,
         }
     }
 }
