@@ -7,6 +7,7 @@ mod busy_clients;
 mod cgroup;
 mod charges;
 mod fan_out;
+mod in_flight;
 mod limits;
 mod long_client_ids;
 mod long_filters;

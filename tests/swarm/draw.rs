@@ -65,7 +65,10 @@ pub(crate) fn workload(seed: u64) -> Workload {
         (Shape::Wide, false) => (1, 7 * MIB),
         (Shape::Heavy, _) => (1, 90 * MIB),
     };
-    let settings = draw.settings(lowers_bounds);
+    let mut settings = draw.settings(lowers_bounds);
+    if lowers_bounds && seed.is_multiple_of(3) {
+        settings.thresholds.push(("in_flight_messages", 60));
+    }
     let faults = draw.faults(volume > SMALL_STREAM_BYTES);
     let features = Features {
         has_expiry: draw.percent(20),

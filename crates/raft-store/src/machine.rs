@@ -77,6 +77,7 @@ mod growth;
 mod handover;
 mod idle;
 mod import;
+mod in_flight;
 mod incarnations;
 mod internal_queues;
 mod invariants;
@@ -191,10 +192,9 @@ pub struct Machine {
     segments: Segments,
     ended_queues: BTreeMap<u64, EndedQueue>,
     fan_outs: FanOuts,
-    /// Includes every session whose window has capacity for queued deliveries. Replicas may differ
-    /// in what else it includes.
-    unfilled: BTreeSet<ClientId>,
-    /// Likewise, once there is a layout, every session with queued deliveries outside the segments.
+    in_flight: in_flight::InFlight,
+    /// Once there is a layout, includes every session with queued deliveries outside the segments.
+    /// Replicas may differ in what else it includes.
     unpaged: BTreeSet<ClientId>,
     budget: WorkBudget,
     fences: BTreeMap<ClientId, Epoch>,
@@ -251,6 +251,8 @@ struct SessionRecord {
     /// The deliveries from the session's next position on.
     queue: Option<Box<PagedQueue>>,
     widening: Widening,
+    /// The messages that the session had in flight when its outputs were last processed.
+    counted_in_flight: usize,
     /// See [`SinkQueue::confirmed`].
     confirmed: u64,
     /// The queue of a migrated group has the room of this many further queues.
@@ -298,7 +300,7 @@ impl Machine {
             segments: Segments::default(),
             ended_queues: BTreeMap::new(),
             fan_outs: FanOuts::default(),
-            unfilled: BTreeSet::new(),
+            in_flight: in_flight::InFlight::default(),
             unpaged: BTreeSet::new(),
             budget: WorkBudget::UNLIMITED,
             fences: BTreeMap::new(),

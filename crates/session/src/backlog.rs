@@ -46,6 +46,14 @@ pub trait Backlog {
         Lookahead::default()
     }
 
+    /// Returns the most messages that may be in flight, whatever the window and the lookahead allow.
+    /// Further deliveries stay in the backlog, so the owner must call
+    /// [`Session::fill_window`](crate::Session::fill_window) when this number has grown. It is ignored
+    /// while the session itself holds queued deliveries. The default is unlimited.
+    fn in_flight_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Returns how many of the deliveries do not count toward the limit on messages, because they have
     /// expired and keep only their positions. The default is none.
     fn exempt_len(&self) -> u64 {

@@ -67,7 +67,7 @@ pub use backlog::{Backlog, BacklogExtent};
 pub use delivery::{Body, BodyRef, Delivery, StoredMessage, remaining_expiry_s};
 pub use event::{DropCause, Input, Output, Resend, Subscription};
 pub use expiry::ConnectionState;
-pub use limits::{Lookahead, QueueOverflow, SessionLimits};
+pub use limits::{Lookahead, NARROW_WINDOW, QueueOverflow, SessionLimits};
 pub use parts::{
     DeliveryParts, DeliveryPhase, DeliveryRecord, PartsError, SessionMeta, SessionParts,
 };
@@ -79,6 +79,6 @@ pub use subscriptions::effective_qos;
 pub mod internal {
     pub use crate::group::declines::{Declines, KeptBacklog};
     pub use crate::group::history::History;
-    pub use crate::group::turns::Turns;
+    pub use crate::group::turns::{Turns, narrowed};
     pub use crate::long_filters::{ORDINARY_FILTER_BYTES, excess_bytes};
 }

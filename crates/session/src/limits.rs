@@ -4,6 +4,10 @@ use codec::Qos;
 
 use crate::delivery::Delivery;
 
+/// The messages that a session can have in flight even if its owner is short of memory for them.
+/// See [`Backlog::in_flight_max`](crate::Backlog::in_flight_max).
+pub const NARROW_WINDOW: u16 = 10;
+
 /// The limits that the accepting node sets for a session at `Connect`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionLimits {

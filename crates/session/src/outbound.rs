@@ -25,6 +25,8 @@ pub(crate) struct Terms<'a> {
     pub(crate) now: Timestamp,
     /// Maximum number of in-flight messages; `None` if disconnected.
     pub(crate) window: Option<u16>,
+    /// See [`Backlog::in_flight_max`].
+    pub(crate) in_flight_max: usize,
     /// The bounds of the queue.
     pub(crate) limits: SessionLimits,
     /// Receives the queued deliveries; `None` if the session holds them.
@@ -39,7 +41,7 @@ impl Terms<'_> {
 
     fn has_room(&self, in_flight: usize) -> bool {
         self.window
-            .is_some_and(|window| in_flight < usize::from(window))
+            .is_some_and(|window| in_flight < usize::from(window).min(self.in_flight_max))
     }
 }
 

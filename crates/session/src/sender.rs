@@ -49,7 +49,7 @@ use std::time::Duration;
 use codec::{PacketId, Qos, Timestamp};
 
 use crate::delivery::Delivery;
-use crate::limits::Lookahead;
+use crate::limits::{Lookahead, NARROW_WINDOW};
 use ack_delay::AckDelay;
 pub use event::{Acknowledgement, Bound, Event, Input, Live, Loss, Output, Transmission};
 pub use facts::{Bounds, Extent, Facts, Withholding};
@@ -425,9 +425,13 @@ impl Sender {
         self.adjust_window(context);
         self.unblock_window(context);
         if let Some(unproposed) = self.in_flight.take_unproposed() {
+            let mut window = self.window;
+            if context.facts.is_window_narrowed() {
+                window = window.min(NARROW_WINDOW);
+            }
             let max_delay = if self.dropped.is_empty() || self.queue.is_empty() {
                 self.ack_delay
-                    .delay_for(unproposed, self.in_flight.len(), self.window, context.now)
+                    .delay_for(unproposed, self.in_flight.len(), window, context.now)
             } else {
                 // Queued deliveries may be waiting for the shard to record a drop.
                 Duration::ZERO

@@ -403,9 +403,15 @@ impl Session {
     }
 
     fn terms<'a>(&self, now: Timestamp, backlog: Option<&'a mut dyn Backlog>) -> Terms<'a> {
+        // The session may hold queued deliveries only while its whole window is in use.
+        let in_flight_max = match &backlog {
+            Some(backlog) if self.queue_len() == 0 => backlog.in_flight_max(),
+            Some(_) | None => usize::MAX,
+        };
         Terms {
             now,
             window: self.meta().window(),
+            in_flight_max,
             limits: (backlog.as_ref()).map_or(self.limits, |backlog| backlog.limits(self.limits)),
             backlog,
         }

@@ -55,10 +55,12 @@ pub(crate) enum Threshold {
     ReceiptWindowBytes,
     /// The largest disk share that the node reports, regardless of its disk.
     DiskShareBytes,
+    /// The most messages in flight to persistent sessions that the node allows, regardless of its memory.
+    InFlightMessages,
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 20] = [
+const TABLE: [(Threshold, &str, usize); 21] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 12),
     (Threshold::PassMessages, "pass_messages", 16),
@@ -83,6 +85,11 @@ const TABLE: [(Threshold, &str, usize); 20] = [
         512 << 10,
     ),
     (Threshold::DiskShareBytes, "disk_share_bytes", usize::MAX),
+    (
+        Threshold::InFlightMessages,
+        "in_flight_messages",
+        usize::MAX,
+    ),
 ];
 
 type Values = [usize; TABLE.len()];

@@ -20,7 +20,8 @@ use crate::connection::client::Client;
 use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
-use crate::delivery::stamp;
+use crate::delivery::mailbox::KEEPS_UP_MESSAGES;
+use crate::delivery::{budget, stamp};
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 use crate::trace;
@@ -268,6 +269,14 @@ impl Connection {
             let mut overhead_bytes = 0;
             if let session::Input::Deliver(delivery) = &input {
                 overhead_bytes = delivery.overhead_bytes();
+                // The configuration bounds the sessions of bridges.
+                if session.inflight_len() >= KEEPS_UP_MESSAGES
+                    && self.broker.resources.has_too_many_unacknowledged()
+                    && !self.client.origin.is_bridge
+                {
+                    count::dropped(LossCause::BuffersFull);
+                    return Err(End::closed(CloseCause::MemoryHigh));
+                }
             }
             session.apply(self.now, input, &mut outputs);
             for output in &outputs {
@@ -285,6 +294,10 @@ impl Connection {
     /// Executes the outputs of a transient session.
     pub(super) fn apply_outputs(&mut self, outputs: &mut Vec<session::Output>) -> Result<(), End> {
         use session::Output as Of;
+        if let SessionStore::Transient(session) = &self.session_store {
+            let bytes = budget::cost(session.inflight_len(), 0);
+            self.unacknowledged_share.set(bytes);
+        }
         self.follow_session(outputs);
         for output in outputs.drain(..) {
             match output {

@@ -128,6 +128,10 @@ impl Facts for ConnectionFacts<'_> {
         self.broker.cluster.limits().lookahead && !self.local.registry.is_member(connection)
     }
 
+    fn is_window_narrowed(&self) -> bool {
+        self.shard().is_some_and(Shard::is_in_flight_max_reached)
+    }
+
     fn is_lending(&self) -> bool {
         true
     }

@@ -13,7 +13,7 @@ use codec::{PublishHeader, Qos, TopicFilter, TopicForm, encoded_publish_len};
 use liveness::Change;
 use raft_store::{Feature, GroupCommand, Machine, Shard, ShardId};
 use session::group::{Borrower, Loan, MemberId, Outcome, Status, grant_of, suspended};
-use session::internal::Turns;
+use session::internal::{Turns, narrowed};
 use session::sender::Acknowledgement;
 use session::{Body, Delivery, Output, StoredMessage, Subscription};
 
@@ -161,7 +161,12 @@ impl Connection {
             (_, Some(it)) if it.is_stalled && !self.has_output_capacity() => 0,
             (SessionStore::Transient(session), Some(it)) if it.acknowledged_subscriptions > 0 => {
                 let loans = it.borrower.as_ref().map_or(0, |it| it.state().loans.len());
-                it.turns.free(session, session.queue_len() > 0, loans)
+                let free = it.turns.free(session, session.queue_len() > 0, loans);
+                if self.broker.resources.has_too_many_unacknowledged() {
+                    narrowed(free, loans)
+                } else {
+                    free
+                }
             }
             (SessionStore::Transient(_) | SessionStore::Hosted(_), _) => WINDOW_AT_MOST_ONCE,
         }

@@ -33,7 +33,7 @@ pub(crate) use crate::delivery::mail::Mail;
 
 /// Live messages that may be queued for a connection even when the node's budget is exhausted. A
 /// connection that keeps up does not exceed this.
-pub(super) const KEEPS_UP_MESSAGES: usize = 16;
+pub(crate) const KEEPS_UP_MESSAGES: usize = 16;
 
 /// The result of queuing a live message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Writes the leader's queue limits to the log, so that they apply to every persistent session and
 //! are the same on every replica (decision 0067).
 
-use raft_store::{Command, QueueLimits, Response, ShardId};
+use raft_store::{Command, Feature, QueueLimits, Response, ShardId};
 
 use crate::cluster::proposal::propose_as_leader;
 use crate::config::QueueStorage;
@@ -10,9 +10,13 @@ use crate::jobs::Jobs;
 /// Proposes the current limits of a shard that this node leads, if the log has other ones.
 pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
     let logged = jobs.cluster.shards.shard(shard).and_then(|replica| {
-        replica.with_machine(|machine| machine.maintains_queues().then(|| machine.queue_limits()))
+        replica.with_machine(|machine| {
+            let logged = (machine.queue_limits(), machine.has(Feature::InFlightBound));
+            machine.maintains_queues().then_some(logged)
+        })
     });
-    let Some(logged) = logged.filter(|_| jobs.cluster.leased().is_some()) else {
+    let Some((logged, has_in_flight_bound)) = logged.filter(|_| jobs.cluster.leased().is_some())
+    else {
         return;
     };
     let logged_share = logged.and_then(|logged| logged.disk_share_bytes);
@@ -27,11 +31,14 @@ pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
         .cluster
         .limits()
         .of_session(QueueStorage::Disk, u16::MAX, false);
+    let shards = u64::from(jobs.cluster.config.cluster.shards).max(1);
+    let in_flight_max = jobs.resources.overload.in_flight_max() / shards;
     let wanted = QueueLimits {
         messages_max: limits.queue_messages_max,
         bytes_max: limits.queue_bytes_max,
         overflow: limits.queue_overflow,
         disk_share_bytes: share.filter(|share| *share < limits.queue_bytes_max),
+        in_flight_max: has_in_flight_bound.then_some(in_flight_max),
     };
     if logged == Some(wanted) {
         return;

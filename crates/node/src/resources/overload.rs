@@ -26,6 +26,7 @@ use self::level::{Level, Thresholds, Usage};
 use self::page_permits::PagePermits;
 use self::subscription_pace::SubscriptionPace;
 use self::subscription_permits::SubscriptionPermits;
+use crate::base::thresholds::Threshold;
 use crate::base::{memory, ticks};
 use crate::config::LimitsConfig;
 use crate::metrics::sums::SUMS;
@@ -40,8 +41,6 @@ pub(crate) use self::subscription_pace::{Paced, TooLate};
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between samples near the limit, in which clients can add only a few MiB.
 const NEAR_SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
-/// Minimum interval at which unused pages are returned to the kernel above the limit.
-const RELEASE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which the cgroup's limit and socket buffers are read.
 const CGROUP_INTERVAL: Duration = Duration::from_secs(1);
 /// The kernel's structures for a socket. A cgroup is charged for them, but they are not resident.
@@ -136,6 +135,12 @@ impl Overload {
         open.saturating_mul(SOCKET_BYTES).saturating_add(buffers)
     }
 
+    /// Returns how many messages the persistent sessions of all shards may have in flight.
+    pub(crate) fn in_flight_max(&self) -> u64 {
+        let of_memory = self.thresholds.lock().in_flight_max();
+        of_memory.min(Threshold::InFlightMessages.get_u64())
+    }
+
     /// Returns whether memory has reached `limits.memory_high`.
     pub(crate) fn is_memory_low(&self) -> bool {
         self.level() >= Level::High
@@ -195,7 +200,7 @@ impl Overload {
 /// Samples the memory until the node stops.
 pub(crate) async fn watch_memory(resources: Arc<Resources>) {
     let overload = &resources.overload;
-    let (mut release_due, mut cgroup_due) = (Instant::now(), Instant::now());
+    let mut cgroup_due = Instant::now();
     loop {
         if Instant::now() >= cgroup_due {
             overload.read_cgroup(&resources.cluster.limits());
@@ -203,11 +208,10 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
         }
         let thresholds = *overload.thresholds.lock();
         let mut charged = overload.charged_bytes();
-        if charged >= thresholds.high && Instant::now() >= release_due {
+        if charged >= thresholds.high {
             if spawn_blocking(memory::release_unused).await.is_err() {
                 return;
             }
-            release_due = Instant::now() + RELEASE_INTERVAL;
             charged = overload.charged_bytes();
         }
         overload.update_level(charged);

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft_store::ConnectionId;
+use session::NARROW_WINDOW;
 
 use crate::base::ticks::{self, Rest};
 use crate::cluster::Cluster;
@@ -121,8 +122,12 @@ fn backlog_mark(
         return Some((mark, None));
     }
     let shard = cluster.shards.shard(cluster.shard_of(&client_id))?;
+    let in_flight = mailbox.traffic.in_flight();
+    if shard.is_in_flight_max_reached() && in_flight >= usize::from(NARROW_WINDOW) {
+        return None;
+    }
     shard.with_machine(|machine| {
-        let has_unsent = machine.backlog_len(&client_id) > mailbox.traffic.in_flight();
+        let has_unsent = machine.backlog_len(&client_id) > in_flight;
         has_unsent.then(|| (mark, machine.oldest_in_flight(&client_id)))
     })
 }

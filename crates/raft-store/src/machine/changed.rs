@@ -47,24 +47,30 @@ impl ChangedKeys {
         self.repeated_bytes = self.repeated_bytes.saturating_add(bytes);
     }
 
-    /// Counts a new delivery for as long as it is in flight. `unsaved_from` is the first position of
+    /// Counts each new delivery for as long as it is in flight. `unsaved_from` is the first position of
     /// its session that has never been saved.
-    pub(super) fn follow(&mut self, client_id: &ClientId, output: &Output, unsaved_from: u64) {
+    pub(super) fn follow(&mut self, client_id: &ClientId, outputs: &[Output], unsaved_from: u64) {
         let bytes = ROW_BYTES.saturating_add(id_bytes_per_row(client_id));
-        if let Output::Send { delivery, .. } = output {
-            self.count_repeated(delivery.identifier_bytes());
-        }
-        if let Output::Send {
-            position: Some(position),
-            ..
-        } = output
-            && *position >= unsaved_from
-        {
-            self.new_delivery_bytes = self.new_delivery_bytes.saturating_add(bytes);
-        } else if let Output::Completed { position } | Output::Reassign { position, .. } = output
-            && *position >= unsaved_from
-        {
-            self.new_delivery_bytes = self.new_delivery_bytes.saturating_sub(bytes);
+        let mut rest = outputs;
+        while let [output, later @ ..] = rest {
+            rest = later;
+            if let Output::Send {
+                position, delivery, ..
+            } = output
+            {
+                self.count_repeated(delivery.identifier_bytes());
+                if *position >= Some(unsaved_from) {
+                    self.new_delivery_bytes = self.new_delivery_bytes.saturating_add(bytes);
+                }
+            }
+            // A dropped delivery is usually a queued one, which was never counted.
+            let is_dropped = matches!(later, [Output::Released { .. }, Output::Dropped { .. }, ..]);
+            if let Output::Completed { position } = output
+                && *position >= unsaved_from
+                && !is_dropped
+            {
+                self.new_delivery_bytes = self.new_delivery_bytes.saturating_sub(bytes);
+            }
         }
     }
 
@@ -95,34 +101,48 @@ fn id_bytes_per_row(client_id: &ClientId) -> usize {
 #[cfg(test)]
 mod tests {
     use codec::{PacketId, Qos, SubscriptionIdentifier};
-    use session::{Body, BodyRef, Delivery};
+    use session::{Body, BodyRef, Delivery, DropCause};
 
     use super::*;
 
+    fn send(identifiers: usize) -> Output {
+        let body = BodyRef {
+            id: 1,
+            size_bytes: 1,
+            expires_at: None,
+        };
+        let delivery = Delivery {
+            body: Body::Stored(body),
+            qos: Qos::AtLeastOnce,
+            retain: false,
+            identifiers: vec![SubscriptionIdentifier::new(1).unwrap(); identifiers],
+            share: None,
+        };
+        Output::Send {
+            position: Some(1),
+            packet_id: Some(PacketId::MIN),
+            delivery,
+        }
+    }
+
+    fn cost(outputs: &[Output]) -> usize {
+        let mut changed = ChangedKeys::default();
+        changed.follow(&ClientId::new("c").unwrap(), outputs, 1);
+        changed.cost_bytes()
+    }
+
     #[test]
     fn the_subscription_identifiers_of_a_delivery_count_toward_a_save() {
-        let cost = |identifiers: usize| {
-            let body = BodyRef {
-                id: 1,
-                size_bytes: 1,
-                expires_at: None,
-            };
-            let delivery = Delivery {
-                body: Body::Stored(body),
-                qos: Qos::AtLeastOnce,
-                retain: false,
-                identifiers: vec![SubscriptionIdentifier::new(1).unwrap(); identifiers],
-                share: None,
-            };
-            let output = Output::Send {
-                position: Some(1),
-                packet_id: Some(PacketId::MIN),
-                delivery,
-            };
-            let mut changed = ChangedKeys::default();
-            changed.follow(&ClientId::new("c").unwrap(), &output, 1);
-            changed.cost_bytes()
-        };
-        assert_eq!(cost(1_000), cost(0) + 4_000);
+        assert_eq!(cost(&[send(1_000)]), cost(&[send(0)]) + 4_000);
+    }
+
+    #[test]
+    fn an_acknowledgement_lowers_the_cost_but_a_dropped_queued_message_does_not() {
+        let completed = |position| Output::Completed { position };
+        let released = || Output::Released { body: 1 };
+        assert_eq!(cost(&[send(0), completed(1), released()]), 0);
+        let cause = DropCause::QueueFullOldest;
+        let overflow = [send(0), completed(2), released(), Output::Dropped { cause }];
+        assert_eq!(cost(&overflow), cost(&[send(0)]));
     }
 }

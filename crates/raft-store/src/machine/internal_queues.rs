@@ -20,6 +20,7 @@ impl SessionRecord {
             session: Some(Box::default()),
             queue: None,
             widening: Widening::default(),
+            counted_in_flight: 0,
             confirmed: 0,
             extra_queues: 0,
             packet_bytes_max: None,

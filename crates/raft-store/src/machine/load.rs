@@ -262,6 +262,7 @@ impl Machine {
                     session: session.transpose()?,
                     queue: queue.map(Box::new),
                     unsaved_from: u64::MAX,
+                    counted_in_flight: 0,
                     widening,
                     confirmed,
                     extra_queues,

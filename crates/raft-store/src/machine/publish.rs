@@ -375,8 +375,8 @@ impl Machine {
         let is_changed = outputs.is_empty() || !outputs.iter().all(is_of_new_message);
         let (holder, unsaved_from) = self.session_changes(client_id, is_changed);
         self.follow_outputs(client_id, outputs);
+        self.changes.follow(client_id, outputs, unsaved_from);
         for output in outputs.drain(..) {
-            self.changes.follow(client_id, &output, unsaved_from);
             match output {
                 Output::Send {
                     position: Some(position),
@@ -454,14 +454,15 @@ impl Machine {
         }
     }
 
-    /// Marks the session if it has changed. Returns its connection and its first unsaved delivery
-    /// position.
+    /// Marks the session if it has changed, and counts its messages in flight. Returns its connection
+    /// and its first unsaved delivery position.
     fn session_changes(&mut self, client_id: &ClientId, is_changed: bool) -> (Option<Holder>, u64) {
         let key = || StateKey::Session(client_id.clone());
         let Some(record) = self.sessions.get_mut(client_id) else {
             self.changes.insert(key());
             return (None, u64::MAX);
         };
+        self.in_flight.count(record);
         if is_changed && !std::mem::replace(&mut record.is_changed, true) {
             self.changes.insert(key());
         }

@@ -5,6 +5,7 @@ use session::SessionLimits;
 
 use super::{Machine, SessionRecord, is_group_queue};
 use crate::model::command::{Refusal, Response};
+use crate::model::feature::Feature;
 use crate::model::paging::{Paging, QueueLimits};
 
 impl SessionRecord {
@@ -56,7 +57,8 @@ impl Machine {
     }
 
     pub(super) fn set_queue_limits(&mut self, limits: QueueLimits) -> Response {
-        let is_supported = self.maintains_queues();
+        let is_supported = self.maintains_queues()
+            && (limits.in_flight_max.is_none() || self.has(Feature::InFlightBound));
         let Some(paging) = self.paging.as_mut().filter(|_| is_supported) else {
             return Response::Refused(Refusal::Malformed);
         };

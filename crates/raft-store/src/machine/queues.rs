@@ -1,8 +1,6 @@
 //! PURE. The paged queues of sessions: connecting them to their sessions, deleting them after the
 //! session has ended, and migrating queues that predate the layout (decision 0061).
 
-use std::ops::Bound;
-
 use codec::ClientId;
 use session::{
     Backlog, BacklogExtent, Delivery, DropCause, Input, Lookahead, Output, Session, SessionLimits,
@@ -36,6 +34,7 @@ struct SessionBacklog<'a> {
     limits: Option<SessionLimits>,
     is_strict: bool,
     lookahead: Lookahead,
+    in_flight_max: usize,
 }
 
 /// Creates an empty queue whose first delivery gets position `first`.
@@ -54,6 +53,13 @@ fn new_queue(paging: &mut Paging, first: u64) -> Box<PagedQueue> {
         freed: 0,
         shift: 0,
     })
+}
+
+fn is_acknowledgement(input: &Input) -> bool {
+    matches!(
+        input,
+        Input::Puback { .. } | Input::Pubrec { .. } | Input::Pubcomp { .. }
+    )
 }
 
 fn is_overflow(output: &Output) -> bool {
@@ -107,6 +113,10 @@ impl Backlog for SessionBacklog<'_> {
         self.lookahead
     }
 
+    fn in_flight_max(&self) -> usize {
+        self.in_flight_max
+    }
+
     fn exempt_len(&self) -> u64 {
         self.queue.as_ref().map_or(0, |queue| queue.exempt_len())
     }
@@ -140,14 +150,6 @@ impl SessionRecord {
         held.saturating_add(self.queue.as_ref().map_or(0, |queue| queue.bytes))
     }
 
-    /// Returns whether steps must take deliveries from the queue: to send them, because the window
-    /// has capacity, or to drop them.
-    pub(super) fn is_unfilled(&self) -> bool {
-        let has_capacity = (self.session.as_deref()).is_some_and(Session::has_window_capacity);
-        let queue = self.queue.as_ref();
-        queue.is_some_and(|queue| has_capacity || queue.is_overfull)
-    }
-
     /// Returns whether the session holds queued deliveries outside the segments.
     pub(super) fn is_unpaged(&self) -> bool {
         let session = self.session.as_deref();
@@ -166,9 +168,11 @@ impl Machine {
     ) -> bool {
         let (now, is_exact) = (self.time, self.has(Feature::ExactLimits));
         let exact_limits = self.queue_limits().filter(|_| is_exact);
+        let bound = self.in_flight_max();
         let Some(record) = self.sessions.get_mut(client_id) else {
             return false;
         };
+        let allowance = self.in_flight.allowance(record, bound);
         let bytes_before = record.queue_bytes();
         let disk_limit = exact_limits.map(|logged| (logged, record.disk_limit(logged)));
         let is_logged = |paging: &&Paging| paging.queue_limits.is_some();
@@ -192,10 +196,14 @@ impl Machine {
             limits,
             is_strict: is_exact,
             lookahead: record.widening.lookahead,
+            in_flight_max: allowance.ordinary,
         };
         let before = outputs.len();
         for input in inputs {
             backlog.pops_left = backlog.pops_left.saturating_add(1);
+            if is_acknowledgement(&input) {
+                backlog.in_flight_max = allowance.after_acknowledgement;
+            }
             session.apply_with(now, input, Some(&mut backlog), outputs);
         }
         // The budget may have gone to expired messages, before any was dropped for the new one.
@@ -220,9 +228,7 @@ impl Machine {
         {
             queue.kept_bytes = logged.kept_bytes(bytes, disk_limit);
         }
-        if record.is_unfilled() {
-            self.unfilled.insert(client_id.clone());
-        }
+        self.in_flight.schedule(client_id, record);
         true
     }
 
@@ -264,6 +270,7 @@ impl Machine {
             limits: None,
             is_strict: false,
             lookahead: Lookahead::default(),
+            in_flight_max: 0,
         };
         session.drop_expired(self.time, &mut backlog, outputs);
         backlog.popped
@@ -327,23 +334,6 @@ impl Machine {
         let emptied = record.filter(|record| record.queue.is_none());
         let holder = emptied.and_then(|record| record.holder);
         effects.extend(holder.map(|holder| Effect::QueueEmptied { holder }));
-    }
-
-    /// Returns the session whose window is filled next. Sessions are served in rotation.
-    pub(super) fn next_unfilled(&mut self) -> Option<ClientId> {
-        loop {
-            let last = self.paging.as_ref()?.last_filled.as_ref();
-            let after = last.map_or(Bound::Unbounded, Bound::Excluded);
-            let mut later = self
-                .unfilled
-                .range::<ClientId, _>((after, Bound::Unbounded));
-            let next = later.next().or_else(|| self.unfilled.first())?.clone();
-            let record = self.sessions.get(&next);
-            if record.is_some_and(|it| it.is_unfilled()) {
-                return Some(next);
-            }
-            self.unfilled.remove(&next);
-        }
     }
 
     /// Step: fills windows that earlier commands left with capacity.

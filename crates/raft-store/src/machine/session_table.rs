@@ -133,6 +133,11 @@ impl<R> SessionTable<R> {
         self.iter().map(|(_, record)| record)
     }
 
+    /// Iterates over the records in no particular order.
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut R> {
+        self.records.iter_mut().filter_map(Option::as_deref_mut)
+    }
+
     fn assert_invariants(&self) {
         debug_assert_eq!(
             self.slots.len().saturating_add(self.vacant.len()),

@@ -107,6 +107,7 @@ impl Machine {
             queue,
             unsaved_from: unsaved_from.filter(|_| session_present).unwrap_or(u64::MAX),
             widening: Widening::default(),
+            counted_in_flight: 0,
             confirmed: 0,
             extra_queues: 0,
             packet_bytes_max,
@@ -201,6 +202,7 @@ impl Machine {
         let Some(mut record) = self.sessions.remove(client_id) else {
             return (Vec::new(), None);
         };
+        self.in_flight.uncount(&mut record);
         let session = record.take_hosted();
         let mut formers = record.formers;
         let previous = Previous {
@@ -462,6 +464,7 @@ impl Machine {
         }
         self.changes.insert(StateKey::Inbound(client_id.clone()));
         self.end_retained_reads(client_id);
+        self.in_flight.unschedule(client_id);
         let mut outputs = Vec::new();
         session.apply(self.time, Input::End, &mut outputs);
         self.process_outputs(client_id, &mut outputs, effects);

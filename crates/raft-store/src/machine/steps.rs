@@ -95,7 +95,7 @@ impl Machine {
         PendingWork {
             fan_outs: self.fan_outs.len(),
             connections: self.ended_connections().map(|(_, held)| held.len()).sum(),
-            windows: self.unfilled.len(),
+            windows: self.fillable().len(),
             ended_queues: self.ended_queues.len(),
             migrations: self.unpaged.len(),
         }
@@ -106,7 +106,7 @@ impl Machine {
     pub fn needs_step(&self) -> bool {
         self.paging.is_some()
             && (self.fan_outs.len() > 0
-                || !self.unfilled.is_empty()
+                || !self.fillable().is_empty()
                 || !self.unpaged.is_empty()
                 || self.has_queues_to_delete()
                 || self.next_to_requeue().is_some()
@@ -140,17 +140,15 @@ impl Machine {
         Response::Done
     }
 
-    /// Finds the sessions whose queues need steps. O(sessions).
+    /// Counts the messages in flight, and finds the sessions whose queues need steps. O(sessions).
     pub(super) fn index_queues(&mut self) {
+        self.index_in_flight();
         if self.paging.is_none() {
             return;
         }
         for (client_id, record) in self.sessions.iter() {
             if record.is_unpaged() {
                 self.unpaged.insert(client_id.clone());
-            }
-            if record.is_unfilled() {
-                self.unfilled.insert(client_id.clone());
             }
         }
     }

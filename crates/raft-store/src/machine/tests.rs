@@ -11,6 +11,7 @@ mod derived;
 mod expiry;
 mod fan_out;
 mod groups;
+mod in_flight;
 mod lending;
 mod members;
 mod order;
@@ -146,6 +147,8 @@ impl Tested {
             commands: vec![encode_command(command)],
         };
         let applied = self.machine.apply(self.index, &batch);
+        let (counted, actual) = self.machine.counted_and_actual_in_flight();
+        assert!(counted == actual || self.machine.failure().is_some());
         (applied.answers[0].clone(), applied.effects)
     }
 

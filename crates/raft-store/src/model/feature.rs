@@ -63,6 +63,8 @@ pub enum Feature {
     WillDueRows,
     /// A session records the Maximum Packet Size of its connections.
     PacketLimits,
+    /// `SetQueueLimits` can bound the messages that all sessions of a shard have in flight.
+    InFlightBound,
 }
 
 impl Feature {
@@ -93,7 +95,8 @@ impl Feature {
             | Self::CompletedTakeovers
             | Self::HashedTrackedTopics
             | Self::WillDueRows
-            | Self::PacketLimits => 9,
+            | Self::PacketLimits
+            | Self::InFlightBound => 9,
         }
     }
 

@@ -305,6 +305,12 @@ impl Shard {
         self.replica.watches().overview()
     }
 
+    /// Returns whether the sessions have as many messages in flight as the shard allows, without waiting.
+    #[must_use]
+    pub fn is_in_flight_max_reached(&self) -> bool {
+        self.replica.watches().is_in_flight_max_reached()
+    }
+
     /// Watches whether the leader must propose `Step`.
     #[must_use]
     pub fn steps_watch(&self) -> watch::Receiver<bool> {

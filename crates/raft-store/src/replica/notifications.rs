@@ -2,6 +2,7 @@
 //! the state that heartbeats need.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use tokio::sync::watch;
@@ -16,6 +17,7 @@ pub(crate) struct Watches {
     will_changes: watch::Sender<u64>,
     installs: watch::Sender<u64>,
     needs_step: watch::Sender<bool>,
+    is_in_flight_max_reached: AtomicBool,
     overview: RwLock<Arc<Overview>>,
 }
 
@@ -34,6 +36,7 @@ pub(super) struct Counters {
     outbox_pushes: u64,
     will_changes: u64,
     needs_step: bool,
+    is_in_flight_max_reached: bool,
 }
 
 impl Counters {
@@ -42,6 +45,7 @@ impl Counters {
             outbox_pushes: machine.outbox_pushes(),
             will_changes: machine.will_changes(),
             needs_step: machine.needs_step(),
+            is_in_flight_max_reached: machine.is_in_flight_max_reached(),
         }
     }
 }
@@ -65,6 +69,11 @@ impl Watches {
     /// Watches [`Machine::needs_step`].
     pub(crate) fn steps(&self) -> watch::Receiver<bool> {
         self.needs_step.subscribe()
+    }
+
+    /// Returns [`Machine::is_in_flight_max_reached`] as of the last entry.
+    pub(crate) fn is_in_flight_max_reached(&self) -> bool {
+        self.is_in_flight_max_reached.load(Ordering::Relaxed)
     }
 
     pub(crate) fn overview(&self) -> Arc<Overview> {
@@ -94,6 +103,8 @@ impl Watches {
         notify(&self.outbox_pushes, counters.outbox_pushes);
         notify(&self.will_changes, counters.will_changes);
         notify(&self.needs_step, counters.needs_step);
+        self.is_in_flight_max_reached
+            .store(counters.is_in_flight_max_reached, Ordering::Relaxed);
     }
 
     pub(super) fn installed(&self) {

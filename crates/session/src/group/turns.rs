@@ -4,7 +4,7 @@
 //! arrive. Each message that leaves the queue therefore earns a *turn*, with which one loan passes
 //! the queue and takes the next free slot. A client that acknowledges nothing earns none.
 
-use crate::{Output, Session};
+use crate::{NARROW_WINDOW, Output, Session};
 
 /// The number of loans that may pass the queue of a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -13,6 +13,14 @@ pub struct Turns(pub u16);
 /// Returns how many loans a session may have while its own messages wait.
 fn half_window(session: &Session) -> u16 {
     session.meta().window().unwrap_or(0).div_ceil(2)
+}
+
+/// Returns how many of `free` loans fit a session that has `loans` of them, while memory for messages
+/// in flight is short.
+#[must_use]
+pub fn narrowed(free: u16, loans: usize) -> u16 {
+    let loans = u16::try_from(loans).unwrap_or(u16::MAX);
+    free.min(NARROW_WINDOW.saturating_sub(loans))
 }
 
 impl Turns {

@@ -46,7 +46,8 @@ impl Outbound {
     fn unused_lookahead(&self, terms: &Terms<'_>) -> Option<Lookahead> {
         let lookahead = terms.backlog.as_ref()?.lookahead();
         let limit = terms.window?.saturating_add(lookahead.messages);
-        let is_unused = lookahead.messages > 0 && self.in_flight.len() < usize::from(limit);
+        let limit = usize::from(limit).min(terms.in_flight_max);
+        let is_unused = lookahead.messages > 0 && self.in_flight.len() < limit;
         (is_unused && self.queue.is_empty()).then_some(lookahead)
     }
 

@@ -36,6 +36,12 @@ pub trait Facts {
     /// Returns whether the session may have a lookahead.
     fn may_look_ahead(&self) -> bool;
 
+    /// Returns whether the session's owner may assign only [`NARROW_WINDOW`](crate::NARROW_WINDOW)
+    /// messages at a time, because it is short of memory for more.
+    fn is_window_narrowed(&self) -> bool {
+        false
+    }
+
     /// Returns whether shared subscriptions lend their messages, and so take declined ones back.
     fn is_lending(&self) -> bool;
 

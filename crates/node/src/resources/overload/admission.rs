@@ -191,6 +191,12 @@ impl Resources {
         self.shortage(SessionKind::Hosted).is_some()
     }
 
+    /// Returns whether memory is short, and the unacknowledged messages of transient sessions are a
+    /// large part of it.
+    pub(crate) fn has_too_many_unacknowledged(&self) -> bool {
+        self.overload.is_memory_low() && self.pressure.unacknowledged.is_full()
+    }
+
     /// Checks a CONNECT against the memory and disk limits. `client_id` is `None` if the broker
     /// assigns it.
     ///

@@ -15,6 +15,11 @@ const RESTORING_BYTES_MIN: u64 = 96 << 20;
 /// Long filters may take this fraction of `limits.memory_high`. Saving all of them at once takes
 /// about five times their size, which must fit between `memory_high` and the available memory.
 const LONG_FILTERS_DIVISOR: u64 = 32;
+/// The persistent sessions may have this many messages in flight for each MiB of `limits.memory_high`.
+/// They take about an eighth of that memory.
+const IN_FLIGHT_PER_MIB: u64 = 400;
+/// The persistent sessions may have this many messages in flight, however low `limits.memory_high` is.
+const IN_FLIGHT_MIN: u64 = 65_536;
 
 /// How short memory is. Each level also rejects what the lower ones reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +89,11 @@ impl Thresholds {
     /// Returns whether long filters may take this many bytes.
     pub(super) fn admits_long_filters(self, bytes: u64) -> bool {
         bytes <= self.high / LONG_FILTERS_DIVISOR
+    }
+
+    /// Returns how many messages the persistent sessions of all shards may have in flight.
+    pub(super) fn in_flight_max(self) -> u64 {
+        ((self.high >> 20) * IN_FLIGHT_PER_MIB).max(IN_FLIGHT_MIN)
     }
 
     /// Returns the level that follows `previous` at this usage.
@@ -186,5 +196,11 @@ mod tests {
             &[(9_499, 9_499, Normal), (9_500, 9_500, Exhausted)],
         );
         assert_levels(None, &[(10_000, 10_000, Normal)]);
+    }
+
+    #[test]
+    fn the_messages_in_flight_follow_memory_high_down_to_a_minimum() {
+        let of = |high| Thresholds::new(Some(high), None).in_flight_max();
+        assert_eq!([1 << 20, 1 << 30].map(of), [IN_FLIGHT_MIN, 409_600]);
     }
 }

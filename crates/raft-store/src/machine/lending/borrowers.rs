@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use codec::{ClientId, Qos, TopicFilter};
 use session::group::{Borrower, Grant, Group, Job, Loan, MemberId, Outcome, Status, grant_of};
+use session::internal::narrowed;
 use session::{Delivery, Output, Session};
 
 use crate::machine::bodies::Referrers;
@@ -53,16 +54,20 @@ impl HostedBorrower {
         }
     }
 
-    /// Returns the number of loans that fit the session.
-    fn credit(&self, record: &SessionRecord) -> u16 {
+    /// Returns the number of loans that fit the session. `is_narrowed` is whether the shard has reached
+    /// its bound on messages in flight.
+    fn credit(&self, record: &SessionRecord, is_narrowed: bool) -> u16 {
         let Some(session) = record.session.as_deref() else {
             return 0;
         };
-        self.state.turns.free(
-            session,
-            record.queue_len() > 0,
-            self.borrower.state().loans.len(),
-        )
+        let loans = self.borrower.state().loans.len();
+        let turns = self.state.turns;
+        let free = turns.free(session, record.queue_len() > 0, loans);
+        if is_narrowed {
+            narrowed(free, loans)
+        } else {
+            free
+        }
     }
 }
 
@@ -270,6 +275,7 @@ impl Machine {
     pub(super) fn report_touched(&mut self, effects: &mut Vec<Effect>) {
         // A report can cause a loan, which touches its borrower again.
         while let Some(client_id) = self.lending.touched.pop() {
+            let is_narrowed = self.is_in_flight_max_reached();
             let Some(hosted) = self.lending.borrowers.get_mut(&client_id) else {
                 continue;
             };
@@ -278,7 +284,7 @@ impl Machine {
             };
             hosted.is_touched = false;
             let id = hosted.id;
-            let credit = hosted.credit(record);
+            let credit = hosted.credit(record, is_narrowed);
             let report = hosted.borrower.report(credit, &client_id);
             self.lending.changed.insert(LendingKey::Borrower(client_id));
             if let Some(report) = report {
@@ -306,7 +312,7 @@ impl Machine {
         let record = self
             .sessions
             .get(client_id)
-            .filter(|it| hosted.credit(it) > 0);
+            .filter(|it| hosted.credit(it, self.is_in_flight_max_reached()) > 0);
         let subscription = record.and_then(|it| it.session.as_deref()?.subscription(&loan.group));
         let copy = subscription.map(|it| loan.delivery(it));
         let is_accepted = self

@@ -120,6 +120,7 @@ fn limited(version: u32, messages_max: u32, overflow: QueueOverflow) -> Tested {
         bytes_max: 1_000,
         overflow,
         disk_share_bytes: None,
+        in_flight_max: None,
     };
     assert_eq!(
         tested.answer(&Command::SetQueueLimits(limits)),

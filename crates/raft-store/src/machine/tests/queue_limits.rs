@@ -11,6 +11,7 @@ const LIMITS: QueueLimits = QueueLimits {
     bytes_max: 1 << 20,
     overflow: QueueOverflow::DropNewest,
     disk_share_bytes: None,
+    in_flight_max: None,
 };
 
 /// Queues messages 0 to 19, sets the limits, restarts, and offers 20 to 29. Returns what is left.

@@ -38,6 +38,7 @@ enum Action {
     Wait,
     Step,
     Expire,
+    BoundInFlight(usize),
     SetLayout {
         segment_messages: u32,
         entry_work: u32,
@@ -67,6 +68,7 @@ fn action() -> impl Strategy<Value = Action> {
         1 => Just(Action::Wait),
         14 => Just(Action::Step),
         2 => Just(Action::Expire),
+        2 => (0..120_usize).prop_map(Action::BoundInFlight),
         2 => (1..5_u32, 1..30_u32).prop_map(|(segment_messages, entry_work)| Action::SetLayout { segment_messages, entry_work }),
         4 => prop_oneof![Just(0), 0..8000_u64].prop_map(|cache_bytes| Action::Save { cache_bytes }),
         3 => Just(Action::Evict),
@@ -346,6 +348,10 @@ impl Run {
                 .for_each(|one| one.wait_s(1)),
             Action::Step => self.submit(&Command::Step),
             Action::Expire => self.expire(),
+            Action::BoundInFlight(bound) => {
+                self.submit(&Command::RaiseVersion { version: 9 });
+                self.submit(&in_flight::set_bound(bound));
+            }
             Action::SetLayout {
                 segment_messages,
                 entry_work,

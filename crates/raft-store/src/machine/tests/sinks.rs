@@ -19,6 +19,7 @@ fn cluster(version: u32) -> Tested {
         bytes_max: 10_000,
         overflow: QueueOverflow::DropNewest,
         disk_share_bytes: None,
+        in_flight_max: None,
     }));
     tested
 }

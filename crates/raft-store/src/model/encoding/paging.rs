@@ -34,6 +34,7 @@ pub(super) fn queue_limits_to_proto(limits: QueueLimits) -> proto::QueueLimits {
         bytes_max: limits.bytes_max,
         overflow: overflow_to_proto(limits.overflow),
         disk_share_bytes: limits.disk_share_bytes,
+        in_flight_max: limits.in_flight_max,
     }
 }
 
@@ -45,6 +46,7 @@ pub(super) fn queue_limits_from_proto(
         bytes_max: limits.bytes_max,
         overflow: overflow_from_proto("QueueLimits.overflow", limits.overflow)?,
         disk_share_bytes: limits.disk_share_bytes,
+        in_flight_max: limits.in_flight_max,
     })
 }
 

@@ -319,6 +319,7 @@ fn queue_limits_and_message_expiry_need_format_7() {
         bytes_max: 1,
         overflow: session::QueueOverflow::Reject,
         disk_share_bytes: None,
+        in_flight_max: None,
     });
     let client_id = ClientId::new("c").unwrap();
     for command in [limits, Command::ExpireMessages { client_id, from: 1 }] {

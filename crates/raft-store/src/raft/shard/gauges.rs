@@ -19,6 +19,8 @@ impl Shard {
         let (work, cached) =
             self.with_machine(|machine| (machine.pending_work(), machine.cached_bytes()));
         gauge("holdfast_storage_cache_bytes", cached);
+        let is_reached = self.is_in_flight_max_reached();
+        gauge("holdfast_inflight_limit_reached", u64::from(is_reached));
         for (kind, pending) in [
             ("fan_out", work.fan_outs),
             ("close", work.connections),

@@ -22,6 +22,7 @@ pub(super) const LIMITS: QueueLimits = QueueLimits {
     bytes_max: u64::MAX,
     overflow: QueueOverflow::Reject,
     disk_share_bytes: None,
+    in_flight_max: None,
 };
 
 /// Returns a filter that is so long that its bytes count toward the limits on memory and work.

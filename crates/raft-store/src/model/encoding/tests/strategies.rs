@@ -185,12 +185,14 @@ fn limits() -> impl Strategy<Value = SessionLimits> {
 }
 
 fn queue_limits() -> impl Strategy<Value = crate::model::paging::QueueLimits> {
-    (limits(), any::<Option<u64>>()).prop_map(|(limits, disk_share_bytes)| {
+    let bound = any::<Option<u64>>;
+    (limits(), bound(), bound()).prop_map(|(limits, disk_share_bytes, in_flight_max)| {
         crate::model::paging::QueueLimits {
             messages_max: limits.queue_messages_max,
             bytes_max: limits.queue_bytes_max,
             overflow: limits.queue_overflow,
             disk_share_bytes,
+            in_flight_max,
         }
     })
 }

@@ -1,0 +1,158 @@
+//! PURE. The bound on the messages that all sessions of a shard have in flight (decision 0064).
+//!
+//! Queues are on disk, but a message in flight is in the memory of every node. Once the sessions
+//! together have reached [`QueueLimits::in_flight_max`](crate::QueueLimits), the bound is *reached*:
+//! each session can still have [`NARROW_WINDOW`] messages in flight, and the others stay in its queue.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use codec::ClientId;
+use session::{NARROW_WINDOW, Session};
+
+use super::{Machine, SessionRecord};
+
+/// A session that acknowledges may exceed the bound by this fraction of it. Clients that have stopped
+/// acknowledging therefore do not slow down those that still do.
+const RESERVE_DIVISOR: usize = 4;
+
+/// How many messages one session may have in flight, however large its window is.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Allowance {
+    pub(super) ordinary: usize,
+    pub(super) after_acknowledgement: usize,
+}
+
+/// The messages in flight of a shard, and the sessions that wait for more. Derived from the sessions.
+#[derive(Debug, Default)]
+pub(super) struct InFlight {
+    /// The sum of [`SessionRecord::counted_in_flight`].
+    messages: usize,
+    /// Includes every session that [`SessionRecord::is_unfilled`]. Replicas may differ in what else it
+    /// includes.
+    unfilled: BTreeSet<ClientId>,
+    /// The part of `unfilled` that includes every session that [`SessionRecord::is_starved`].
+    starved: BTreeSet<ClientId>,
+}
+
+impl SessionRecord {
+    fn in_flight_len(&self) -> usize {
+        self.session.as_deref().map_or(0, Session::inflight_len)
+    }
+
+    /// Returns whether steps must take deliveries from the queue: to send them, because the window
+    /// has capacity, or to drop them.
+    fn is_unfilled(&self) -> bool {
+        let has_capacity = (self.session.as_deref()).is_some_and(Session::has_window_capacity);
+        let queue = self.queue.as_ref();
+        queue.is_some_and(|queue| has_capacity || queue.is_overfull)
+    }
+
+    /// Returns whether steps must take deliveries from the queue even while the bound is reached.
+    fn is_starved(&self) -> bool {
+        let is_overfull = self.queue.as_ref().is_some_and(|queue| queue.is_overfull);
+        is_overfull || (self.is_unfilled() && self.in_flight_len() < usize::from(NARROW_WINDOW))
+    }
+}
+
+impl InFlight {
+    /// Brings the count of a session's messages up to date.
+    pub(super) fn count(&mut self, record: &mut SessionRecord) {
+        self.uncount(record);
+        record.counted_in_flight = record.in_flight_len();
+        self.messages = self.messages.saturating_add(record.counted_in_flight);
+    }
+
+    /// Removes a session's messages from the count.
+    pub(super) fn uncount(&mut self, record: &mut SessionRecord) {
+        let counted = std::mem::take(&mut record.counted_in_flight);
+        self.messages = self.messages.saturating_sub(counted);
+    }
+
+    /// Returns how many messages a session may have in flight under `bound`, given what the others have.
+    pub(super) fn allowance(&self, record: &SessionRecord, bound: Option<usize>) -> Allowance {
+        let bound = bound.unwrap_or(usize::MAX);
+        let others = self.messages.saturating_sub(record.counted_in_flight);
+        let left_of = |bound: usize| bound.saturating_sub(others).max(NARROW_WINDOW.into());
+        Allowance {
+            ordinary: left_of(bound),
+            after_acknowledgement: left_of(bound.saturating_add(bound / RESERVE_DIVISOR)),
+        }
+    }
+
+    /// Records a session if steps must fill its window.
+    pub(super) fn schedule(&mut self, client_id: &ClientId, record: &SessionRecord) {
+        if record.is_unfilled() {
+            self.unfilled.insert(client_id.clone());
+            if record.is_starved() {
+                self.starved.insert(client_id.clone());
+            }
+        }
+    }
+
+    /// Forgets a session whose window needs no steps.
+    pub(super) fn unschedule(&mut self, client_id: &ClientId) {
+        self.unfilled.remove(client_id);
+        self.starved.remove(client_id);
+    }
+}
+
+impl Machine {
+    /// Returns the bound; `None` if the log has set none.
+    #[must_use]
+    pub fn in_flight_max(&self) -> Option<usize> {
+        let bound = self.queue_limits()?.in_flight_max?;
+        Some(usize::try_from(bound).unwrap_or(usize::MAX))
+    }
+
+    /// Returns whether the sessions together have reached the bound.
+    #[must_use]
+    pub fn is_in_flight_max_reached(&self) -> bool {
+        self.in_flight_max()
+            .is_some_and(|bound| self.in_flight.messages >= bound)
+    }
+
+    /// Returns a set that includes every session whose window a step can fill now.
+    pub(super) fn fillable(&self) -> &BTreeSet<ClientId> {
+        if self.is_in_flight_max_reached() {
+            &self.in_flight.starved
+        } else {
+            &self.in_flight.unfilled
+        }
+    }
+
+    /// Returns the session whose window is filled next. Sessions are served in rotation.
+    pub(super) fn next_unfilled(&mut self) -> Option<ClientId> {
+        loop {
+            let last = self.paging.as_ref()?.last_filled.as_ref();
+            let after = last.map_or(Bound::Unbounded, Bound::Excluded);
+            let fillable = self.fillable();
+            let mut later = fillable.range::<ClientId, _>((after, Bound::Unbounded));
+            let next = later.next().or_else(|| fillable.first())?.clone();
+            match self.sessions.get(&next).filter(|it| it.is_unfilled()) {
+                None => self.in_flight.unschedule(&next),
+                Some(record) if self.is_in_flight_max_reached() && !record.is_starved() => {
+                    self.in_flight.starved.remove(&next);
+                }
+                Some(_) => return Some(next),
+            }
+        }
+    }
+
+    /// Counts the messages of all sessions, and finds those whose windows need steps. O(sessions).
+    pub(super) fn index_in_flight(&mut self) {
+        for record in self.sessions.values_mut() {
+            self.in_flight.count(record);
+        }
+        for (client_id, record) in self.sessions.iter() {
+            self.in_flight.schedule(client_id, record);
+        }
+    }
+
+    /// Returns the count of the messages in flight, and their actual number.
+    #[cfg(test)]
+    pub(super) fn counted_and_actual_in_flight(&self) -> (usize, usize) {
+        let actual = self.sessions.values().map(SessionRecord::in_flight_len);
+        (self.in_flight.messages, actual.sum())
+    }
+}

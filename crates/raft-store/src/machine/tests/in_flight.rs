@@ -1,0 +1,129 @@
+//! The sessions of a shard share a bound on their messages in flight.
+
+use session::{Lookahead, NARROW_WINDOW, QueueOverflow};
+
+use super::*;
+use crate::model::command::SetWindow;
+use crate::model::paging::QueueLimits;
+
+const BOUND: usize = 200;
+const WINDOW: u16 = 100;
+const NARROW: usize = NARROW_WINDOW as usize;
+
+pub(super) fn set_bound(in_flight_max: usize) -> Command {
+    Command::SetQueueLimits(QueueLimits {
+        messages_max: u32::MAX,
+        bytes_max: u64::MAX,
+        overflow: QueueOverflow::Reject,
+        disk_share_bytes: None,
+        in_flight_max: Some(in_flight_max as u64),
+    })
+}
+
+/// A shard with the bound, and the offline sessions `a` to `d`, each with 1,000 queued messages.
+fn with_backlogs() -> Tested {
+    let mut tested = Tested::paged(64, 50);
+    tested.answer(&Command::RaiseVersion { version: 9 });
+    assert_eq!(tested.answer(&set_bound(BOUND)), Response::Done);
+    for name in ["a", "b", "c", "d"] {
+        let epoch = resume(&mut tested, name);
+        tested.subscribe(name, epoch, "t", Qos::AtLeastOnce);
+        tested.disconnect(name, epoch, Ending::Normal);
+    }
+    for _ in 0..1_000 {
+        tested.publish(message("t", "x", Qos::AtLeastOnce), None);
+    }
+    tested.finish_steps();
+    tested
+}
+
+fn resume(tested: &mut Tested, name: &str) -> Epoch {
+    let (epoch, _) = tested.connect_with(|connect| {
+        connect.client_id = client(name);
+        connect.receive_maximum = WINDOW;
+    });
+    tested.finish_steps();
+    epoch
+}
+
+fn in_flight(tested: &Tested) -> [usize; 4] {
+    let of = |name| tested.machine.session(&client(name));
+    ["a", "b", "c", "d"].map(|name| of(name).map_or(0, |session| session.inflight_len()))
+}
+
+#[test]
+fn the_bound_needs_cluster_version_9() {
+    let mut tested = Tested::paged(64, 50);
+    tested.answer(&Command::RaiseVersion { version: 8 });
+    let response = tested.answer(&set_bound(BOUND));
+    assert!(matches!(response, Response::Refused(_)));
+}
+
+#[test]
+fn beyond_the_bound_each_session_gets_a_narrow_window_until_others_end() {
+    let mut tested = with_backlogs();
+    for name in ["a", "b", "c", "d"] {
+        resume(&mut tested, name);
+    }
+    assert_eq!(in_flight(&tested), [100, 100, NARROW, NARROW]);
+    tested.restart();
+    assert!(tested.machine.is_in_flight_max_reached() && !tested.machine.needs_step());
+
+    for name in ["a", "b"] {
+        tested.connect_with(|connect| {
+            connect.client_id = client(name);
+            connect.clean_start = true;
+        });
+    }
+    tested.finish_steps();
+    assert_eq!(in_flight(&tested), [0, 0, 100, 100]);
+}
+
+#[test]
+fn a_session_that_acknowledges_may_use_the_reserve() {
+    let mut tested = with_backlogs();
+    let [.., c, d] = ["a", "b", "c", "d"].map(|name| resume(&mut tested, name));
+    tested.puback("c", c, 1);
+    tested.puback("d", d, 1);
+    tested.finish_steps();
+    assert_eq!(in_flight(&tested), [100, 100, BOUND / 4 - NARROW, NARROW]);
+}
+
+#[test]
+fn a_lookahead_ends_at_the_bound() {
+    let mut tested = with_backlogs();
+    let epoch = resume(&mut tested, "a");
+    let widen = Command::SetWindow(SetWindow {
+        client_id: client("a"),
+        epoch,
+        window: WINDOW,
+        lookahead: Lookahead {
+            messages: 2_048,
+            bytes: u32::MAX,
+        },
+    });
+    for _ in 0..20 {
+        tested.answer(&widen);
+    }
+    assert_eq!(in_flight(&tested), [BOUND, 0, 0, 0]);
+}
+
+#[test]
+fn new_messages_for_connected_sessions_are_queued_beyond_the_bound() {
+    let mut tested = Tested::paged(64, 50);
+    tested.answer(&Command::RaiseVersion { version: 9 });
+    tested.answer(&set_bound(BOUND));
+    for name in ["a", "b", "c", "d"] {
+        let epoch = resume(&mut tested, name);
+        tested.subscribe(name, epoch, "t", Qos::AtLeastOnce);
+    }
+    for _ in 0..WINDOW {
+        tested.publish(message("t", "x", Qos::AtLeastOnce), None);
+    }
+    tested.finish_steps();
+    assert_eq!(in_flight(&tested), [BOUND / 4; 4]);
+    assert_eq!(
+        tested.machine.backlog_len(&client("d")),
+        usize::from(WINDOW)
+    );
+}

@@ -1,0 +1,108 @@
+//! The messages in flight of all subscribers together stay within the memory of the node.
+
+use std::time::Duration;
+
+use codec::{ProtocolVersion, Qos};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
+
+use crate::harness::bulk::Bulk;
+use crate::harness::operator::gauge;
+use crate::harness::scene::{options, publisher};
+
+const SUBSCRIBERS: usize = 1_500;
+const WINDOW: u16 = 1_000;
+/// The available memory of which the `memory_high` below is the default share.
+const PEAK_BYTES_MAX: u64 = 320 << 20;
+const IN_TIME: Duration = Duration::from_secs(120);
+const VERSION: ProtocolVersion = ProtocolVersion::V311;
+
+async fn start(name: &str) -> Cluster {
+    let one_node = ClusterOptions {
+        nodes: 1,
+        inflight_max: WINDOW,
+        limits: "memory_high = \"256MiB\"",
+        alone: true,
+        ..options()
+    };
+    Cluster::start(name, one_node).await
+}
+
+async fn subscribe(cluster: &Cluster, options: &ConnectOptions) -> Bulk {
+    let mut client = Bulk::connect(cluster.mqtt(1), options).await;
+    let filters = ["all".to_owned()];
+    client.subscribe(&filters, Qos::AtLeastOnce).await;
+    client
+}
+
+/// Publishes as many messages as one window holds.
+async fn broadcast(cluster: &Cluster) {
+    let mut sender = publisher(cluster, 1, "sender", ProtocolVersion::V5).await;
+    for number in 1..=WINDOW {
+        let payload = number.to_string();
+        sender.publish_qos1(number, "all", &payload).await;
+    }
+}
+
+async fn receive_broadcast(client: &mut Bulk) {
+    for number in 1..=WINDOW {
+        assert_eq!(client.take().await.unwrap().payload, number.to_string());
+    }
+}
+
+async fn wait_for_limit(cluster: &Cluster, is_reached: bool) {
+    wait_until("the metric shows the limit", IN_TIME, async || {
+        let value = gauge(cluster.admin(1), "holdfast_inflight_limit_reached").await;
+        (value > 0.5) == is_reached
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn persistent_sessions_that_resume_together_keep_their_backlogs_on_disk() {
+    let name = "persistent_sessions_that_resume_together_keep_their_backlogs_on_disk";
+    let cluster = start(name).await;
+    let session = |number| ConnectOptions::persistent(format!("device-{number}"), VERSION);
+    for number in 0..SUBSCRIBERS {
+        let client = subscribe(&cluster, &session(number)).await;
+        client.disconnect().await;
+    }
+    broadcast(&cluster).await;
+
+    let mut clients = Vec::new();
+    for number in 0..SUBSCRIBERS {
+        clients.push(Bulk::connect(cluster.mqtt(1), &session(number)).await);
+    }
+    wait_for_limit(&cluster, true).await;
+    // The last client has a narrow window, because the others acknowledge nothing.
+    receive_broadcast(&mut clients.pop().unwrap()).await;
+    receive_broadcast(&mut clients[0]).await;
+    let peak = cluster.peak_resident_bytes(1);
+    assert!(peak < PEAK_BYTES_MAX, "{peak} bytes");
+
+    for number in 0..SUBSCRIBERS {
+        let clean = ConnectOptions::transient(session(number).client_id, VERSION);
+        let client = Bulk::connect(cluster.mqtt(1), &clean).await;
+        client.disconnect().await;
+    }
+    wait_for_limit(&cluster, false).await;
+}
+
+#[tokio::test]
+async fn transient_subscribers_that_do_not_acknowledge_are_closed_when_memory_is_short() {
+    let name = "transient_subscribers_that_do_not_acknowledge_are_closed_when_memory_is_short";
+    let cluster = start(name).await;
+    let mut clients = Vec::new();
+    for number in 0..SUBSCRIBERS {
+        let options = ConnectOptions::transient(format!("device-{number}"), VERSION);
+        clients.push(subscribe(&cluster, &options).await);
+    }
+    broadcast(&cluster).await;
+
+    wait_until("subscribers are closed", IN_TIME, async || {
+        let (closed, reason) = ("holdfast_connections_closed_total", "memory_high");
+        cluster.metric(1, closed, ("reason", reason)).await > 0.5
+    })
+    .await;
+    let peak = cluster.peak_resident_bytes(1);
+    assert!(peak < PEAK_BYTES_MAX, "{peak} bytes");
+}
