@@ -81,7 +81,6 @@ use crate::connection::session_store::SessionStore;
 use crate::connection::subscribe::PendingSubscriptions;
 use crate::connection::topic_aliases::{Aliases, InboundAliases, OutboundAliases};
 use crate::connection::wire::Wire;
-use crate::delivery::budget::Share;
 use crate::delivery::incarnation::{Destination, LocalIncarnation};
 use crate::delivery::mailbox::Mailbox;
 use crate::delivery::turn::Allowance;
@@ -115,8 +114,6 @@ pub(crate) struct Connection {
     session_store: SessionStore,
     /// The memory of a transient session's queue that the session does not count.
     queue_overhead: QueueOverhead,
-    /// What the messages in flight of a transient session count toward the node's total.
-    unacknowledged_share: Share,
     /// Decides what is sent to the client next.
     sender: Sender,
     /// Inbound PUBLISHes that are not yet acknowledged.
@@ -177,7 +174,6 @@ impl Connection {
             },
             routing: Routing::new(broker.cluster.shards.count()),
             has_lowered_qos: false,
-            unacknowledged_share: Share::new(&broker.resources.pressure.unacknowledged),
             tally: if crate::access::reserved::is_reserved(client.client_id.as_str()) {
                 Tally::internal()
             } else {

@@ -30,4 +30,5 @@ pub(crate) mod shared;
 pub(crate) mod shared_choice;
 pub(crate) mod stamp;
 pub(crate) mod turn;
+pub(crate) mod unacknowledged;
 pub(crate) mod waiter;

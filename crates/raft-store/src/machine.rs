@@ -251,7 +251,7 @@ struct SessionRecord {
     /// The deliveries from the session's next position on.
     queue: Option<Box<PagedQueue>>,
     widening: Widening,
-    /// The messages that the session had in flight when its outputs were last processed.
+    /// What the messages in flight counted toward the shard's bound when outputs were last processed.
     counted_in_flight: usize,
     /// See [`SinkQueue::confirmed`].
     confirmed: u64,

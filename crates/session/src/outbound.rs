@@ -60,13 +60,39 @@ enum Owed {
     Pubcomp { pubrec_position: u64 },
 }
 
+/// The sums over some deliveries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Totals {
+    size_bytes: u64,
+    identifier_bytes: usize,
+}
+
+impl Totals {
+    fn of(delivery: &Delivery) -> Self {
+        Self {
+            size_bytes: queue::size_bytes(delivery),
+            identifier_bytes: delivery.identifier_bytes(),
+        }
+    }
+
+    fn add(&mut self, other: Self) {
+        self.size_bytes += other.size_bytes;
+        self.identifier_bytes += other.identifier_bytes;
+    }
+
+    fn subtract(&mut self, other: Self) {
+        self.size_bytes -= other.size_bytes;
+        self.identifier_bytes -= other.identifier_bytes;
+    }
+}
+
 /// The queued and in-flight deliveries to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outbound {
     queue: Queue,
     in_flight: BTreeMap<u64, InFlight>,
-    /// The size of the messages in flight that still have their bodies.
-    in_flight_bytes: u64,
+    /// The totals of the messages in flight that still have their bodies.
+    totals: Totals,
     packet_ids: PacketIds,
     next_position: u64,
     next_pubrec_position: u64,
@@ -82,7 +108,7 @@ impl Outbound {
         Self {
             queue: Queue::default(),
             in_flight: BTreeMap::new(),
-            in_flight_bytes: 0,
+            totals: Totals::default(),
             packet_ids: PacketIds::starting_after(last_packet_id),
             next_position,
             next_pubrec_position,
@@ -95,6 +121,10 @@ impl Outbound {
 
     pub(crate) fn in_flight_len(&self) -> usize {
         self.in_flight.len()
+    }
+
+    pub(crate) fn in_flight_identifier_bytes(&self) -> usize {
+        self.totals.identifier_bytes
     }
 
     /// Returns the number of QoS 2 deliveries whose PUBREC has been received.
@@ -219,9 +249,9 @@ impl Outbound {
                 out.push(Output::Released {
                     body: delivery.body.id(),
                 });
-                let size_bytes = queue::size_bytes(delivery);
+                let released = Totals::of(delivery);
                 in_flight.owed = Owed::Pubcomp { pubrec_position };
-                self.in_flight_bytes -= size_bytes;
+                self.totals.subtract(released);
                 self.next_pubrec_position = pubrec_position.saturating_add(1);
                 pubrec_position
             }
@@ -257,7 +287,7 @@ impl Outbound {
     /// [MQTT-4.8.2-5].
     pub(crate) fn discard_all(&mut self, out: &mut Vec<Output>) {
         let cause = DropCause::SessionEnded;
-        self.in_flight_bytes = 0;
+        self.totals = Totals::default();
         for (position, in_flight) in std::mem::take(&mut self.in_flight) {
             match in_flight.owed {
                 Owed::Puback(delivery) if delivery.share.is_some() => {
@@ -285,6 +315,7 @@ impl Outbound {
         let owed = self.in_flight.get_mut(&position).map(|it| &mut it.owed);
         if let Some(Owed::Puback(delivery) | Owed::Pubrec(delivery)) = owed {
             delivery.body = Body::Stored(delivery.body.reference());
+            self.totals.identifier_bytes -= delivery.identifier_bytes();
             delivery.identifiers = Vec::new();
         }
     }
@@ -317,7 +348,7 @@ impl Outbound {
         let Some(packet_id) = self.packet_ids.assign(position) else {
             return;
         };
-        self.in_flight_bytes += queue::size_bytes(&delivery);
+        self.totals.add(Totals::of(&delivery));
         let owed = Owed::first(delivery.clone());
         self.in_flight
             .insert(position, InFlight { packet_id, owed });

@@ -146,6 +146,13 @@ impl Session {
         self.outbound.drop_expired(terms, out);
     }
 
+    /// Returns the memory of the Subscription Identifiers of the messages in flight.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn inflight_identifier_bytes(&self) -> usize {
+        self.outbound.in_flight_identifier_bytes()
+    }
+
     /// Returns whether the session is connected and its window is not full.
     #[must_use]
     pub fn has_window_capacity(&self) -> bool {

@@ -16,7 +16,7 @@ const PEAK_BYTES_MAX: u64 = 320 << 20;
 const IN_TIME: Duration = Duration::from_secs(120);
 const VERSION: ProtocolVersion = ProtocolVersion::V311;
 
-async fn start(name: &str) -> Cluster {
+async fn start(name: &'static str) -> Cluster {
     let one_node = ClusterOptions {
         nodes: 1,
         inflight_max: WINDOW,
@@ -99,7 +99,7 @@ async fn transient_subscribers_that_do_not_acknowledge_are_closed_when_memory_is
     broadcast(&cluster).await;
 
     wait_until("subscribers are closed", IN_TIME, async || {
-        let (closed, reason) = ("holdfast_connections_closed_total", "memory_high");
+        let (closed, reason) = ("holdfast_connections_closed_total", "overload");
         cluster.metric(1, closed, ("reason", reason)).await > 0.5
     })
     .await;

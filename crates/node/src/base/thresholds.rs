@@ -55,7 +55,7 @@ pub(crate) enum Threshold {
     ReceiptWindowBytes,
     /// The largest disk share that the node reports, regardless of its disk.
     DiskShareBytes,
-    /// The most messages in flight to persistent sessions that the node allows, regardless of its memory.
+    /// A bound on the messages in flight to persistent sessions that applies even if memory is plentiful.
     InFlightMessages,
 }
 

@@ -95,6 +95,13 @@ impl PeerReports {
             .any(|(since, serving)| since.elapsed() < fresh && serving.has_capacity)
     }
 
+    /// Returns whether a peer has reported within `fresh` that it is near its memory limit.
+    pub(crate) fn has_peer_near_memory_limit(&self, fresh: Duration) -> bool {
+        let all = self.serving.lock();
+        all.values()
+            .any(|(since, serving)| since.elapsed() < fresh && serving.is_near_memory_limit)
+    }
+
     /// Returns the lowest applied index of a shard that a serving peer has reported within `fresh`.
     pub(crate) fn lowest_applied(&self, shard: ShardId, fresh: Duration) -> Option<u64> {
         let all = self.serving.lock();
@@ -215,6 +222,7 @@ mod tests {
                 has_capacity,
                 applied_index: vec![1, applied],
                 disk_share_bytes: 0,
+                is_near_memory_limit: false,
             })
         };
         let known = |fresh| {

@@ -20,8 +20,7 @@ use crate::connection::client::Client;
 use crate::connection::drain::DrainState;
 use crate::connection::end::End;
 use crate::connection::session_store::SessionStore;
-use crate::delivery::mailbox::KEEPS_UP_MESSAGES;
-use crate::delivery::{budget, stamp};
+use crate::delivery::stamp;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::count;
 use crate::trace;
@@ -269,14 +268,6 @@ impl Connection {
             let mut overhead_bytes = 0;
             if let session::Input::Deliver(delivery) = &input {
                 overhead_bytes = delivery.overhead_bytes();
-                // The configuration bounds the sessions of bridges.
-                if session.inflight_len() >= KEEPS_UP_MESSAGES
-                    && self.broker.resources.has_too_many_unacknowledged()
-                    && !self.client.origin.is_bridge
-                {
-                    count::dropped(LossCause::BuffersFull);
-                    return Err(End::closed(CloseCause::MemoryHigh));
-                }
             }
             session.apply(self.now, input, &mut outputs);
             for output in &outputs {
@@ -294,11 +285,8 @@ impl Connection {
     /// Executes the outputs of a transient session.
     pub(super) fn apply_outputs(&mut self, outputs: &mut Vec<session::Output>) -> Result<(), End> {
         use session::Output as Of;
-        if let SessionStore::Transient(session) = &self.session_store {
-            let bytes = budget::cost(session.inflight_len(), 0);
-            self.unacknowledged_share.set(bytes);
-        }
         self.follow_session(outputs);
+        self.report_unacknowledged(outputs);
         for output in outputs.drain(..) {
             match output {
                 Of::Send {
@@ -339,6 +327,20 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Shows the node what a transient session has in flight after these outputs. The configuration
+    /// bounds the sessions of bridges, so they are left out.
+    fn report_unacknowledged(&self, outputs: &[session::Output]) {
+        if let SessionStore::Transient(session) = &self.session_store
+            && !self.client.origin.is_bridge
+        {
+            let messages = session.inflight_len().saturating_sub(self.loan_count());
+            let is_completed = |it| matches!(it, &session::Output::Completed { .. });
+            let has_acknowledged = outputs.iter().any(is_completed);
+            let unacknowledged = &self.mailbox.unacknowledged;
+            unacknowledged.set(messages, has_acknowledged, self.now);
+        }
     }
 
     /// Passes a delivery that a transient session has put in flight to the sender. The session never

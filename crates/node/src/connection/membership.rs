@@ -151,6 +151,12 @@ impl Connection {
         }
     }
 
+    /// Returns the number of jobs that a transient session has in flight.
+    pub(super) fn loan_count(&self) -> usize {
+        let borrower = self.membership.as_ref().and_then(|it| it.borrower.as_ref());
+        borrower.map_or(0, |it| it.state().loans.len())
+    }
+
     /// Returns how many more loans the connection can accept.
     fn free_for_loans(&self) -> u16 {
         if self.is_finishing() || self.wire.has_ended || self.wire.is_unwritable {
@@ -160,9 +166,9 @@ impl Connection {
             // Loans would wait in the inbox for as long as the client does not read.
             (_, Some(it)) if it.is_stalled && !self.has_output_capacity() => 0,
             (SessionStore::Transient(session), Some(it)) if it.acknowledged_subscriptions > 0 => {
-                let loans = it.borrower.as_ref().map_or(0, |it| it.state().loans.len());
+                let loans = self.loan_count();
                 let free = it.turns.free(session, session.queue_len() > 0, loans);
-                if self.broker.resources.has_too_many_unacknowledged() {
+                if self.broker.resources.overload.is_shortage_severe() {
                     narrowed(free, loans)
                 } else {
                     free

@@ -213,6 +213,11 @@ impl Share {
         &self.budget
     }
 
+    /// Returns the bytes that this share adds to its budget.
+    pub(crate) fn counted(&self) -> usize {
+        self.counted
+    }
+
     /// Sets the current usage. Small changes do not touch the shared counter.
     pub(crate) fn set(&mut self, bytes: usize) {
         let wanted = if bytes <= UNCOUNTED_MAX {

@@ -26,6 +26,7 @@ use crate::delivery::delayed_acks::Hold;
 use crate::delivery::member_load::MemberLoad;
 use crate::delivery::pressure::Pressure;
 use crate::delivery::progress::Progress;
+use crate::delivery::unacknowledged::Unacknowledged;
 use crate::metrics::causes::LossCause;
 use crate::metrics::count;
 
@@ -33,7 +34,7 @@ pub(crate) use crate::delivery::mail::Mail;
 
 /// Live messages that may be queued for a connection even when the node's budget is exhausted. A
 /// connection that keeps up does not exceed this.
-pub(crate) const KEEPS_UP_MESSAGES: usize = 16;
+pub(super) const KEEPS_UP_MESSAGES: usize = 16;
 
 /// The result of queuing a live message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +94,8 @@ pub(crate) struct Mailbox {
     pub(crate) member: MemberLoad,
     /// What it waits for.
     pub(crate) progress: Progress,
+    /// What its transient session has sent without an acknowledgement.
+    pub(crate) unacknowledged: Unacknowledged,
 }
 
 #[derive(Debug)]
@@ -148,6 +151,7 @@ impl Mailbox {
             traffic: Traffic::default(),
             member: MemberLoad::default(),
             progress: Progress::default(),
+            unacknowledged: Unacknowledged::new(&pressure.unacknowledged),
         }
     }
 

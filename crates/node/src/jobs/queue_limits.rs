@@ -3,6 +3,7 @@
 
 use raft_store::{Command, Feature, QueueLimits, Response, ShardId};
 
+use crate::base::thresholds::Threshold;
 use crate::cluster::proposal::propose_as_leader;
 use crate::config::QueueStorage;
 use crate::jobs::Jobs;
@@ -31,14 +32,12 @@ pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
         .cluster
         .limits()
         .of_session(QueueStorage::Disk, u16::MAX, false);
-    let shards = u64::from(jobs.cluster.config.cluster.shards).max(1);
-    let in_flight_max = jobs.resources.overload.in_flight_max() / shards;
     let wanted = QueueLimits {
         messages_max: limits.queue_messages_max,
         bytes_max: limits.queue_bytes_max,
         overflow: limits.queue_overflow,
         disk_share_bytes: share.filter(|share| *share < limits.queue_bytes_max),
-        in_flight_max: has_in_flight_bound.then_some(in_flight_max),
+        in_flight_max: in_flight_max(jobs).filter(|_| has_in_flight_bound),
     };
     if logged == Some(wanted) {
         return;
@@ -50,6 +49,19 @@ pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
     {
         tracing::info!(%shard, bytes, "disk space limits queues to less than limits.queue_max_bytes");
     }
+}
+
+/// Returns the messages that the sessions of one shard may have in flight; `None` if every node has
+/// enough memory.
+fn in_flight_max(jobs: &Jobs) -> Option<u64> {
+    let (cluster, overload) = (&jobs.cluster, &jobs.resources.overload);
+    let fresh = cluster.config.cluster.link_timeout();
+    let mut total = Threshold::InFlightMessages.get_u64();
+    if overload.is_near_limit() || cluster.reports.has_peer_near_memory_limit(fresh) {
+        total = total.min(overload.in_flight_max());
+    }
+    let shards = u64::from(cluster.config.cluster.shards).max(1);
+    (total < u64::MAX).then_some(total / shards)
 }
 
 /// Returns the largest share that a majority of the members can store, so that one node with a full disk

@@ -26,12 +26,12 @@ use self::level::{Level, Thresholds, Usage};
 use self::page_permits::PagePermits;
 use self::subscription_pace::SubscriptionPace;
 use self::subscription_permits::SubscriptionPermits;
-use crate::base::thresholds::Threshold;
 use crate::base::{memory, ticks};
 use crate::config::LimitsConfig;
 use crate::metrics::sums::SUMS;
 use crate::metrics::{self, count};
 use crate::resources::Resources;
+use crate::resources::slow_subscribers::close_unacknowledging;
 
 pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 pub(crate) use self::connect_queue::Ticket;
@@ -57,6 +57,7 @@ pub(crate) struct Overload {
     level: AtomicU8,
     /// Whether memory allows clients to restore the subscriptions that Clean Start discarded.
     admits_restoring: AtomicBool,
+    is_near_limit: AtomicBool,
     /// The data in socket buffers that the cgroup is charged for.
     socket_buffer_bytes: AtomicU64,
     reserve: Reserve,
@@ -77,6 +78,7 @@ impl Overload {
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
             admits_restoring: AtomicBool::new(true),
+            is_near_limit: AtomicBool::new(false),
             socket_buffer_bytes: AtomicU64::new(0),
             reserve: Reserve::default(),
             has_many_fan_outs: AtomicBool::new(false),
@@ -135,10 +137,20 @@ impl Overload {
         open.saturating_mul(SOCKET_BYTES).saturating_add(buffers)
     }
 
-    /// Returns how many messages the persistent sessions of all shards may have in flight.
+    /// Returns how many messages the persistent sessions of all shards may have in flight while a node
+    /// [is near its limit](Self::is_near_limit).
     pub(crate) fn in_flight_max(&self) -> u64 {
-        let of_memory = self.thresholds.lock().in_flight_max();
-        of_memory.min(Threshold::InFlightMessages.get_u64())
+        self.thresholds.lock().in_flight_max()
+    }
+
+    /// Returns whether at least 75% of `limits.memory_high` is in use, or memory is low already.
+    pub(crate) fn is_near_limit(&self) -> bool {
+        self.is_near_limit.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether memory is so short that messages for persistent sessions are rejected.
+    pub(crate) fn is_shortage_severe(&self) -> bool {
+        self.level() >= Level::Critical
     }
 
     /// Returns whether memory has reached `limits.memory_high`.
@@ -168,6 +180,8 @@ impl Overload {
         self.admits_restoring
             .store(level.admits_restoring(used), Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
+        let is_near_limit = level >= Level::High || thresholds.is_near(used);
+        self.is_near_limit.store(is_near_limit, Ordering::Relaxed);
         count::overload(Resource::Memory.label(), level >= Level::High);
         let high = thresholds.high;
         match level {
@@ -215,6 +229,9 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
             charged = overload.charged_bytes();
         }
         overload.update_level(charged);
+        if overload.is_memory_low() {
+            close_unacknowledging(&resources);
+        }
         let interval = if thresholds.is_near(charged) {
             NEAR_SAMPLE_INTERVAL
         } else {

@@ -1,5 +1,5 @@
 //! Handles slow subscribers: limits how long publishers wait for them, and closes the connections
-//! with the largest buffers when the shared budget is exhausted.
+//! that hold too much of the node's memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +53,37 @@ fn close_largest(resources: &Resources) {
     );
 }
 
+/// Closes transient subscribers if their unacknowledged messages exceed the node's limit, starting
+/// with those that have acknowledged nothing for the longest time. Call while memory is short.
+pub(crate) fn close_unacknowledging(resources: &Resources) {
+    let total = &resources.pressure.unacknowledged;
+    let local = resources.cluster.dispatch.incarnation();
+    let Some(local) = local.filter(|_| total.is_full()) else {
+        return;
+    };
+    let mut holders = Vec::new();
+    for (_, mailbox) in local.registry.mailboxes() {
+        if let Some((since, bytes)) = mailbox.unacknowledged.held() {
+            holders.push((since, bytes, mailbox));
+        }
+    }
+    holders.sort_by_key(|(since, ..)| *since);
+    let sizes = holders.iter().map(|(_, bytes, _)| *bytes);
+    holders.truncate(count_to_close(sizes, total.excess()));
+    holders.retain(|(.., mailbox)| !mailbox.is_closing());
+    for (.., mailbox) in &holders {
+        mailbox.push(Mail::Close(CloseReason::QueueFull));
+    }
+    if !holders.is_empty() {
+        tracing::warn!(
+            closed = holders.len(),
+            "memory is low; closing transient subscribers that do not acknowledge their messages"
+        );
+    }
+}
+
 /// Returns how many connections must close to free `excess` bytes. `sizes` are what the connections
-/// hold, the largest first.
+/// hold, in the order in which they would be closed.
 fn count_to_close(sizes: impl Iterator<Item = usize>, mut excess: usize) -> usize {
     let mut count = 0;
     for bytes in sizes {

@@ -2,7 +2,8 @@
 //!
 //! Queues are on disk, but a message in flight is in the memory of every node. Once the sessions
 //! together have reached [`QueueLimits::in_flight_max`](crate::QueueLimits), the bound is *reached*:
-//! each session can still have [`NARROW_WINDOW`] messages in flight, and the others stay in its queue.
+//! each session can still have [`NARROW_WINDOW`] messages in flight besides its jobs, and the others
+//! stay in its queue.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -15,6 +16,8 @@ use super::{Machine, SessionRecord};
 /// A session that acknowledges may exceed the bound by this fraction of it. Clients that have stopped
 /// acknowledging therefore do not slow down those that still do.
 const RESERVE_DIVISOR: usize = 4;
+/// Subscription Identifiers of this size take as much memory as a message in flight, and count as one.
+pub(super) const IDENTIFIER_BYTES_PER_MESSAGE: usize = 256;
 
 /// How many messages one session may have in flight, however large its window is.
 #[derive(Clone, Copy, Debug)]
@@ -35,9 +38,23 @@ pub(super) struct InFlight {
     starved: BTreeSet<ClientId>,
 }
 
+/// Returns how many messages a session with this many `loans` can always have in flight. Jobs do not take
+/// the slots of other messages, because a worker may need a reply before it can finish a job.
+fn narrow_window(loans: usize) -> usize {
+    loans.saturating_add(NARROW_WINDOW.into())
+}
+
 impl SessionRecord {
     fn in_flight_len(&self) -> usize {
         self.session.as_deref().map_or(0, Session::inflight_len)
+    }
+
+    /// Returns what the session's messages in flight count toward the bound.
+    fn in_flight_weight(&self) -> usize {
+        let session = self.session.as_deref();
+        let identifier_bytes = session.map_or(0, Session::inflight_identifier_bytes);
+        self.in_flight_len()
+            .saturating_add(identifier_bytes / IDENTIFIER_BYTES_PER_MESSAGE)
     }
 
     /// Returns whether steps must take deliveries from the queue: to send them, because the window
@@ -49,9 +66,9 @@ impl SessionRecord {
     }
 
     /// Returns whether steps must take deliveries from the queue even while the bound is reached.
-    fn is_starved(&self) -> bool {
+    fn is_starved(&self, loans: usize) -> bool {
         let is_overfull = self.queue.as_ref().is_some_and(|queue| queue.is_overfull);
-        is_overfull || (self.is_unfilled() && self.in_flight_len() < usize::from(NARROW_WINDOW))
+        is_overfull || (self.is_unfilled() && self.in_flight_len() < narrow_window(loans))
     }
 }
 
@@ -59,7 +76,7 @@ impl InFlight {
     /// Brings the count of a session's messages up to date.
     pub(super) fn count(&mut self, record: &mut SessionRecord) {
         self.uncount(record);
-        record.counted_in_flight = record.in_flight_len();
+        record.counted_in_flight = record.in_flight_weight();
         self.messages = self.messages.saturating_add(record.counted_in_flight);
     }
 
@@ -70,10 +87,15 @@ impl InFlight {
     }
 
     /// Returns how many messages a session may have in flight under `bound`, given what the others have.
-    pub(super) fn allowance(&self, record: &SessionRecord, bound: Option<usize>) -> Allowance {
+    pub(super) fn allowance(
+        &self,
+        record: &SessionRecord,
+        loans: usize,
+        bound: Option<usize>,
+    ) -> Allowance {
         let bound = bound.unwrap_or(usize::MAX);
         let others = self.messages.saturating_sub(record.counted_in_flight);
-        let left_of = |bound: usize| bound.saturating_sub(others).max(NARROW_WINDOW.into());
+        let left_of = |bound: usize| bound.saturating_sub(others).max(narrow_window(loans));
         Allowance {
             ordinary: left_of(bound),
             after_acknowledgement: left_of(bound.saturating_add(bound / RESERVE_DIVISOR)),
@@ -81,10 +103,10 @@ impl InFlight {
     }
 
     /// Records a session if steps must fill its window.
-    pub(super) fn schedule(&mut self, client_id: &ClientId, record: &SessionRecord) {
+    pub(super) fn schedule(&mut self, client_id: &ClientId, record: &SessionRecord, loans: usize) {
         if record.is_unfilled() {
             self.unfilled.insert(client_id.clone());
-            if record.is_starved() {
+            if record.is_starved(loans) {
                 self.starved.insert(client_id.clone());
             }
         }
@@ -131,7 +153,10 @@ impl Machine {
             let next = later.next().or_else(|| fillable.first())?.clone();
             match self.sessions.get(&next).filter(|it| it.is_unfilled()) {
                 None => self.in_flight.unschedule(&next),
-                Some(record) if self.is_in_flight_max_reached() && !record.is_starved() => {
+                Some(record)
+                    if self.is_in_flight_max_reached()
+                        && !record.is_starved(self.loan_count(&next)) =>
+                {
                     self.in_flight.starved.remove(&next);
                 }
                 Some(_) => return Some(next),
@@ -145,14 +170,15 @@ impl Machine {
             self.in_flight.count(record);
         }
         for (client_id, record) in self.sessions.iter() {
-            self.in_flight.schedule(client_id, record);
+            let loans = self.loan_count(client_id);
+            self.in_flight.schedule(client_id, record, loans);
         }
     }
 
     /// Returns the count of the messages in flight, and their actual number.
     #[cfg(test)]
     pub(super) fn counted_and_actual_in_flight(&self) -> (usize, usize) {
-        let actual = self.sessions.values().map(SessionRecord::in_flight_len);
+        let actual = self.sessions.values().map(SessionRecord::in_flight_weight);
         (self.in_flight.messages, actual.sum())
     }
 }

@@ -6,6 +6,7 @@ use session::{
     Backlog, BacklogExtent, Delivery, DropCause, Input, Lookahead, Output, Session, SessionLimits,
 };
 
+use super::in_flight::IDENTIFIER_BYTES_PER_MESSAGE;
 use super::segments::Segments;
 use super::{Machine, SessionRecord};
 use crate::model::command::{Effect, OutboxTarget, Refusal, Response};
@@ -35,6 +36,8 @@ struct SessionBacklog<'a> {
     is_strict: bool,
     lookahead: Lookahead,
     in_flight_max: usize,
+    /// Whether the Subscription Identifiers of a removed delivery count as further deliveries.
+    charges_identifiers: bool,
 }
 
 /// Creates an empty queue whose first delivery gets position `first`.
@@ -101,6 +104,14 @@ impl Backlog for SessionBacklog<'_> {
         self.popped = self.popped.saturating_add(1);
         let delivery = self.segments.pop_front(queue);
         self.queue.take_if(|queue| queue.len == 0);
+        if self.charges_identifiers
+            && let Some(delivery) = &delivery
+        {
+            let further = delivery.identifier_bytes() / IDENTIFIER_BYTES_PER_MESSAGE;
+            let further = u64::try_from(further).unwrap_or(u64::MAX);
+            self.pops_left = self.pops_left.saturating_sub(further);
+            self.popped = self.popped.saturating_add(further);
+        }
         delivery
     }
 
@@ -168,11 +179,12 @@ impl Machine {
     ) -> bool {
         let (now, is_exact) = (self.time, self.has(Feature::ExactLimits));
         let exact_limits = self.queue_limits().filter(|_| is_exact);
-        let bound = self.in_flight_max();
+        let (bound, loans) = (self.in_flight_max(), self.loan_count(client_id));
+        let charges_identifiers = self.has(Feature::InFlightBound);
         let Some(record) = self.sessions.get_mut(client_id) else {
             return false;
         };
-        let allowance = self.in_flight.allowance(record, bound);
+        let allowance = self.in_flight.allowance(record, loans, bound);
         let bytes_before = record.queue_bytes();
         let disk_limit = exact_limits.map(|logged| (logged, record.disk_limit(logged)));
         let is_logged = |paging: &&Paging| paging.queue_limits.is_some();
@@ -197,6 +209,7 @@ impl Machine {
             is_strict: is_exact,
             lookahead: record.widening.lookahead,
             in_flight_max: allowance.ordinary,
+            charges_identifiers,
         };
         let before = outputs.len();
         for input in inputs {
@@ -228,7 +241,7 @@ impl Machine {
         {
             queue.kept_bytes = logged.kept_bytes(bytes, disk_limit);
         }
-        self.in_flight.schedule(client_id, record);
+        self.in_flight.schedule(client_id, record, loans);
         true
     }
 
@@ -271,6 +284,7 @@ impl Machine {
             is_strict: false,
             lookahead: Lookahead::default(),
             in_flight_max: 0,
+            charges_identifiers: false,
         };
         session.drop_expired(self.time, &mut backlog, outputs);
         backlog.popped

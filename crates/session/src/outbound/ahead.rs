@@ -2,22 +2,23 @@
 
 use codec::Timestamp;
 
-use super::{Outbound, Owed, Terms};
-use crate::{Delivery, DropCause, Lookahead, Output, queue};
+use super::{Outbound, Owed, Terms, Totals};
+use crate::{Delivery, DropCause, Lookahead, Output};
 
 impl Outbound {
     /// Returns whether the window or the lookahead has capacity for a delivery.
     pub(super) fn has_room_for(&self, delivery: &Delivery, terms: &Terms<'_>) -> bool {
         terms.has_room(self.in_flight.len())
             || (self.unused_lookahead(terms))
-                .is_some_and(|it| it.admits(delivery, self.in_flight_bytes))
+                .is_some_and(|it| it.admits(delivery, self.totals.size_bytes))
     }
 
     /// Assigns packet IDs ahead, up to the first queued delivery that does not qualify.
     pub(super) fn fill_lookahead(&mut self, terms: &mut Terms<'_>, out: &mut Vec<Output>) {
         while let Some(lookahead) = self.unused_lookahead(terms)
             && let Some(backlog) = &mut terms.backlog
-            && let Some(delivery) = backlog.pop_if(&|it| lookahead.admits(it, self.in_flight_bytes))
+            && let Some(delivery) =
+                backlog.pop_if(&|it| lookahead.admits(it, self.totals.size_bytes))
         {
             let position = self.take_position();
             self.send(position, delivery, out);
@@ -65,7 +66,7 @@ impl Outbound {
         self.packet_ids.release(in_flight.packet_id);
         out.push(Output::Completed { position });
         if let Some(delivery) = in_flight.owed.delivery() {
-            self.in_flight_bytes -= queue::size_bytes(delivery);
+            self.totals.subtract(Totals::of(delivery));
             let body = delivery.body.id();
             out.push(Output::Released { body });
         }

@@ -116,7 +116,7 @@ impl Outbound {
         packet_id: PacketId,
         delivery: Delivery,
     ) -> bool {
-        self.in_flight_bytes += crate::queue::size_bytes(&delivery);
+        self.totals.add(super::Totals::of(&delivery));
         let owed = Owed::first(delivery);
         self.in_flight
             .insert(position, InFlight { packet_id, owed });

@@ -191,12 +191,6 @@ impl Resources {
         self.shortage(SessionKind::Hosted).is_some()
     }
 
-    /// Returns whether memory is short, and the unacknowledged messages of transient sessions are a
-    /// large part of it.
-    pub(crate) fn has_too_many_unacknowledged(&self) -> bool {
-        self.overload.is_memory_low() && self.pressure.unacknowledged.is_full()
-    }
-
     /// Checks a CONNECT against the memory and disk limits. `client_id` is `None` if the broker
     /// assigns it.
     ///
@@ -221,7 +215,7 @@ impl Resources {
     /// While memory is exhausted, gives an authenticated client a place in the reserve.
     ///
     /// # Errors
-    /// The client neither has a backlog nor cleans its session, or the reserve is full.
+    /// The client can free no memory, or the reserve is full.
     pub(crate) fn admit_to_reserve(
         &self,
         client_id: &ClientId,
@@ -237,7 +231,13 @@ impl Resources {
                     machine.has_backlog(client_id)
                 })
         };
-        let shrinks = clean_start || has_backlog(client_id);
+        // A session without messages in flight would only add to those that fill the memory.
+        let has_capacity = |machine: &Machine| {
+            !machine.is_in_flight_max_reached() || machine.oldest_in_flight(client_id).is_some()
+        };
+        let shard = self.cluster.shard_of(client_id);
+        let shrinks =
+            clean_start || (has_backlog(client_id) && self.cluster.query(shard, has_capacity));
         if shrinks && self.overload.reserve.join(client_id, mailbox, has_backlog) {
             return Ok(());
         }

@@ -81,6 +81,12 @@ impl Machine {
         Some(&mut hosted.borrower)
     }
 
+    /// Returns the number of jobs that a session has in flight.
+    pub(in crate::machine) fn loan_count(&self, client_id: &ClientId) -> usize {
+        let hosted = self.lending.borrowers.get(client_id);
+        hosted.map_or(0, |it| it.borrower.state().loans.len())
+    }
+
     /// Records a change of a session's subscriptions with these filters.
     pub(in crate::machine) fn on_grants_changed(
         &mut self,

@@ -127,3 +127,34 @@ fn new_messages_for_connected_sessions_are_queued_beyond_the_bound() {
         usize::from(WINDOW)
     );
 }
+
+#[test]
+fn subscription_identifiers_count_toward_the_bound() {
+    let mut tested = Tested::paged(64, 50);
+    tested.answer(&Command::RaiseVersion { version: 9 });
+    tested.answer(&set_bound(BOUND));
+    let epoch = resume(&mut tested, "a");
+    // Each of these 512 filters matches, so a delivery counts as nine messages.
+    let filters = (0..512).map(|number: u32| {
+        let levels = Vec::from_iter((0..9).map(|bit| ["t", "+"][(number >> bit & 1) as usize]));
+        let subscription = Subscription {
+            options: SubscriptionOptions::new(Qos::AtLeastOnce),
+            identifier: codec::SubscriptionIdentifier::new(number + 1),
+        };
+        (filter(&levels.join("/")), subscription)
+    });
+    tested.answer(&Command::Subscribe(command::Subscribe {
+        client_id: client("a"),
+        epoch,
+        filters: filters.collect(),
+        reads_retained: false,
+    }));
+    for _ in 0..BOUND.div_ceil(9) {
+        assert!(!tested.machine.is_in_flight_max_reached());
+        tested.publish(message(&["t"; 9].join("/"), "x", Qos::AtLeastOnce), None);
+        tested.finish_steps();
+    }
+    assert!(tested.machine.is_in_flight_max_reached());
+    tested.restart();
+    assert!(tested.machine.is_in_flight_max_reached());
+}

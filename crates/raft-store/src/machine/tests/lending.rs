@@ -23,7 +23,7 @@ fn act(world: &mut World, (kind, worker, how): (u8, usize, usize)) {
             };
             world.publish(qos, how % 7 == 0);
         }
-        20..30 => world.connect(worker, how % 5 == 0, [1, 2, 5][how % 3]),
+        20..30 => world.connect(worker, how % 5 == 0, [1, 2, 5, 30][how % 4]),
         30..34 => world.disconnect(worker),
         34..36 => world.unsubscribe(worker),
         36..50 => world.acknowledge(worker, 1 + how % 3),
@@ -43,6 +43,9 @@ fn act(world: &mut World, (kind, worker, how): (u8, usize, usize)) {
         98 if how % 3 == 0 => world.recover(),
         100..110 if world.machine(0).awaited().next().is_none() => world.publish_own(worker),
         99 | 110 => drop(world.apply(shard, &Command::RaiseVersion { version: 9 })),
+        111 if world.machine(0).awaited().next().is_none() => {
+            drop(world.apply(shard, &super::in_flight::set_bound(how % 20)));
+        }
         _ => world.bury(),
     }
 }
@@ -55,7 +58,7 @@ proptest! {
         entry_work in 1..40_u32,
         declared_in in 0..2_usize,
         earlier in prop::collection::vec((0..50_u8, 0..WORKERS, 0..210_usize), 0..40),
-        actions in prop::collection::vec((0..111_u8, 0..WORKERS, 0..210_usize), 0..300),
+        actions in prop::collection::vec((0..112_u8, 0..WORKERS, 0..210_usize), 0..300),
     ) {
         let mut world = World::new(entry_work);
         world.declare_as_before(declared_in);

@@ -464,3 +464,18 @@ fn a_dead_letter_that_is_published_to_its_original_topic_is_a_job_again() {
     }
     assert_eq!(world.machine(0).dead_jobs(10).len(), 1);
 }
+
+#[test]
+fn under_the_bound_on_messages_in_flight_jobs_and_own_messages_each_have_a_narrow_window() {
+    let mut world = started();
+    world.apply(0, &Command::RaiseVersion { version: 9 });
+    world.apply(0, &in_flight::set_bound(0));
+    join(&mut world, 0, 100);
+    assert_eq!(publish(&mut world, 30), 30);
+    assert_eq!(world.workers[0].unacknowledged.len(), 10);
+    (0..30).for_each(|_| world.publish_own(0));
+    world.run_leaders();
+    assert_eq!(world.workers[0].unacknowledged.len(), 20);
+    world.drain();
+    world.check_fates();
+}
