@@ -514,29 +514,6 @@ tests:
       - eval_time: 2m
         alertname: HoldfastOverload
         exp_alerts: []
-  - name: HoldfastWindowsNarrowed (warning) fires
-    interval: 1m
-    input_series:
-      - series: 'holdfast_inflight_limit_reached{job="holdfast",instance="n1:8080",shard="0"}'
-        values: '0 1x10'
-    alert_rule_test:
-      - eval_time: 7m
-        alertname: HoldfastWindowsNarrowed
-        exp_alerts:
-          - exp_labels: {"job": "holdfast", "severity": "warning"}
-            exp_annotations:
-              summary: 'Unacknowledged messages take too much memory'
-              description: 'Persistent sessions may get only 10 messages at a time, because a node is short of memory.'
-              runbook: docs/operations/alerts.md#holdfastwindowsnarrowed
-  - name: HoldfastWindowsNarrowed (warning) does not fire
-    interval: 1m
-    input_series:
-      - series: 'holdfast_inflight_limit_reached{job="holdfast",instance="n1:8080",shard="0"}'
-        values: '0 1x3 0x10'
-    alert_rule_test:
-      - eval_time: 7m
-        alertname: HoldfastWindowsNarrowed
-        exp_alerts: []
   - name: HoldfastRestartLoop (critical) fires
     interval: 1m
     input_series:

@@ -16,26 +16,15 @@ use crate::event::Output;
 use crate::limits::SessionLimits;
 
 /// The IDs of received QoS 2 messages that are not yet released.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Inbound {
     awaiting_pubrel: BTreeSet<PacketId>,
-    ids_max: u16,
 }
 
 impl Inbound {
-    pub(crate) fn new(limits: &SessionLimits) -> Self {
-        Self {
-            awaiting_pubrel: BTreeSet::new(),
-            ids_max: limits.receive_maximum,
-        }
-    }
-
     /// Restores the stored IDs; `None` if there are more than `ids_max`.
     pub(crate) fn restore(awaiting_pubrel: BTreeSet<PacketId>, ids_max: u16) -> Option<Self> {
-        let inbound = Self {
-            awaiting_pubrel,
-            ids_max,
-        };
+        let inbound = Self { awaiting_pubrel };
         (inbound.len() <= ids_max).then_some(inbound)
     }
 
@@ -43,13 +32,9 @@ impl Inbound {
         &self.awaiting_pubrel
     }
 
-    pub(crate) fn ids_max(&self) -> u16 {
-        self.ids_max
-    }
-
-    /// Resets the quota for a new connection: the Receive Maximum is in addition to the open IDs.
-    pub(crate) fn on_connect(&mut self, limits: &SessionLimits) {
-        self.ids_max = self.len().saturating_add(limits.receive_maximum);
+    /// Returns the most IDs for a new connection: the Receive Maximum is in addition to the open IDs.
+    pub(crate) fn ids_max(&self, limits: &SessionLimits) -> u16 {
+        self.len().saturating_add(limits.receive_maximum)
     }
 
     /// Frees the memory that an empty set retains.
@@ -60,11 +45,11 @@ impl Inbound {
     }
 
     /// Handles a QoS 2 PUBLISH: stores its ID until PUBREL [MQTT-4.3.3-10].
-    pub(crate) fn on_publish(&mut self, packet_id: PacketId) -> Output {
+    pub(crate) fn on_publish(&mut self, packet_id: PacketId, ids_max: u16) -> Output {
         if self.awaiting_pubrel.contains(&packet_id) {
             return Output::Received { first: false };
         }
-        if self.len() >= self.ids_max {
+        if self.len() >= ids_max {
             return Output::ReceiveMaximumExceeded;
         }
         self.awaiting_pubrel.insert(packet_id);
@@ -106,9 +91,16 @@ mod tests {
     /// [MQTT-4.3.3-10] [MQTT-4.3.3-11] [MQTT-4.3.3-12]
     #[test]
     fn an_id_is_a_repeat_until_pubrel_and_new_after_it() {
-        let mut inbound = Inbound::new(&LIMITS);
-        assert_eq!(inbound.on_publish(id(7)), Output::Received { first: true });
-        assert_eq!(inbound.on_publish(id(7)), Output::Received { first: false });
+        let mut inbound = Inbound::default();
+        let ids_max = inbound.ids_max(&LIMITS);
+        assert_eq!(
+            inbound.on_publish(id(7), ids_max),
+            Output::Received { first: true }
+        );
+        assert_eq!(
+            inbound.on_publish(id(7), ids_max),
+            Output::Received { first: false }
+        );
         let released = Output::PubrelAnswered {
             reason_code: ReasonCode::Success,
         };
@@ -117,30 +109,53 @@ mod tests {
             reason_code: ReasonCode::PacketIdentifierNotFound,
         };
         assert_eq!(inbound.on_pubrel(id(7)), unknown);
-        assert_eq!(inbound.on_publish(id(7)), Output::Received { first: true });
+        assert_eq!(
+            inbound.on_publish(id(7), ids_max),
+            Output::Received { first: true }
+        );
     }
 
     /// [MQTT-3.3.4-7]
     #[test]
     fn ids_beyond_the_receive_maximum_are_refused_and_not_remembered() {
-        let mut inbound = Inbound::new(&LIMITS);
-        inbound.on_publish(id(1));
-        inbound.on_publish(id(2));
-        assert_eq!(inbound.on_publish(id(3)), Output::ReceiveMaximumExceeded);
-        assert_eq!(inbound.on_publish(id(2)), Output::Received { first: false });
+        let mut inbound = Inbound::default();
+        let ids_max = inbound.ids_max(&LIMITS);
+        inbound.on_publish(id(1), ids_max);
+        inbound.on_publish(id(2), ids_max);
+        assert_eq!(
+            inbound.on_publish(id(3), ids_max),
+            Output::ReceiveMaximumExceeded
+        );
+        assert_eq!(
+            inbound.on_publish(id(2), ids_max),
+            Output::Received { first: false }
+        );
         inbound.on_pubrel(id(1));
-        assert_eq!(inbound.on_publish(id(3)), Output::Received { first: true });
+        assert_eq!(
+            inbound.on_publish(id(3), ids_max),
+            Output::Received { first: true }
+        );
     }
 
     /// [MQTT-4.9.0-1]
     #[test]
     fn ids_of_an_earlier_connection_are_not_held_against_the_client() {
-        let mut inbound = Inbound::new(&LIMITS);
-        inbound.on_publish(id(1));
-        inbound.on_publish(id(2));
-        inbound.on_connect(&LIMITS);
-        assert_eq!(inbound.on_publish(id(3)), Output::Received { first: true });
-        assert_eq!(inbound.on_publish(id(4)), Output::Received { first: true });
-        assert_eq!(inbound.on_publish(id(5)), Output::ReceiveMaximumExceeded);
+        let mut inbound = Inbound::default();
+        let ids_max = inbound.ids_max(&LIMITS);
+        inbound.on_publish(id(1), ids_max);
+        inbound.on_publish(id(2), ids_max);
+        let ids_max = inbound.ids_max(&LIMITS);
+        assert_eq!(
+            inbound.on_publish(id(3), ids_max),
+            Output::Received { first: true }
+        );
+        assert_eq!(
+            inbound.on_publish(id(4), ids_max),
+            Output::Received { first: true }
+        );
+        assert_eq!(
+            inbound.on_publish(id(5), ids_max),
+            Output::ReceiveMaximumExceeded
+        );
     }
 }

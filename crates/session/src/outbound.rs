@@ -7,6 +7,7 @@
 mod ahead;
 mod overflow;
 mod storage;
+mod totals;
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use crate::event::{DropCause, Output};
 use crate::limits::{QueueOverflow, SessionLimits};
 use crate::packet_ids::PacketIds;
 use crate::queue::{self, Queue};
+use totals::Totals;
 
 /// The time, window, limits and backlog that apply to the current input.
 pub(crate) struct Terms<'a> {
@@ -58,32 +60,6 @@ enum Owed {
     Puback(Delivery),
     Pubrec(Delivery),
     Pubcomp { pubrec_position: u64 },
-}
-
-/// The sums over some deliveries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Totals {
-    size_bytes: u64,
-    identifier_bytes: usize,
-}
-
-impl Totals {
-    fn of(delivery: &Delivery) -> Self {
-        Self {
-            size_bytes: queue::size_bytes(delivery),
-            identifier_bytes: delivery.identifier_bytes(),
-        }
-    }
-
-    fn add(&mut self, other: Self) {
-        self.size_bytes += other.size_bytes;
-        self.identifier_bytes += other.identifier_bytes;
-    }
-
-    fn subtract(&mut self, other: Self) {
-        self.size_bytes -= other.size_bytes;
-        self.identifier_bytes -= other.identifier_bytes;
-    }
 }
 
 /// The queued and in-flight deliveries to the client.

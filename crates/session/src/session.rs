@@ -21,6 +21,8 @@ pub struct Session {
     limits: SessionLimits,
     subscriptions: Subscriptions,
     inbound: Inbound,
+    /// The most IDs in `inbound`. As a field of `inbound`, it would enlarge the session by its padding.
+    inbound_ids_max: u16,
     outbound: Outbound,
 }
 
@@ -35,7 +37,8 @@ impl Session {
             client_receive_maximum: u16::MAX,
             limits,
             subscriptions: Subscriptions::default(),
-            inbound: Inbound::new(&limits),
+            inbound: Inbound::default(),
+            inbound_ids_max: limits.receive_maximum,
             outbound: Outbound::starting_at(1, 1, None),
         }
     }
@@ -91,7 +94,9 @@ impl Session {
                 self.outbound.on_pubrec(packet_id, reason_code, terms, out);
             }
             Input::Pubcomp { packet_id } => self.outbound.on_pubcomp(packet_id, terms, out),
-            Input::ReceiveExactlyOnce { packet_id } => out.push(self.inbound.on_publish(packet_id)),
+            Input::ReceiveExactlyOnce { packet_id } => {
+                out.push(self.inbound.on_publish(packet_id, self.inbound_ids_max));
+            }
             Input::Pubrel { packet_id } => out.push(self.inbound.on_pubrel(packet_id)),
             Input::Deadline => {
                 if self.next_deadline().is_some_and(|deadline| now >= deadline) {
@@ -317,7 +322,7 @@ impl Session {
             session_expiry_interval_s: self.session_expiry_interval_s,
             client_receive_maximum: self.client_receive_maximum,
             limits: self.limits,
-            awaiting_pubrel_max: self.inbound.ids_max(),
+            awaiting_pubrel_max: self.inbound_ids_max,
             next_position: self.outbound.next_position(),
             next_pubrec_position: self.outbound.next_pubrec_position(),
             last_packet_id: self.outbound.last_packet_id(),
@@ -354,6 +359,7 @@ impl Session {
             limits: meta.limits,
             subscriptions: Subscriptions::from_map(subscriptions),
             inbound,
+            inbound_ids_max: meta.awaiting_pubrel_max,
             outbound,
         })
     }
@@ -378,7 +384,7 @@ impl Session {
         self.connection = ConnectionState::Connected;
         self.client_receive_maximum = receive_maximum;
         self.limits = limits;
-        self.inbound.on_connect(&limits);
+        self.inbound_ids_max = self.inbound.ids_max(&limits);
     }
 
     /// Handles the end of the connection. Does nothing if there is none, so that a running expiry

@@ -155,15 +155,6 @@ groups:
           summary: '{{ $labels.instance }} is low on {{ $labels.resource }}'
           description: 'The node is overloaded and is rejecting requests that grow the state.'
           runbook: docs/operations/alerts.md#holdfastoverload
-      - alert: HoldfastWindowsNarrowed
-        expr: 'max by (job, cluster) (holdfast_inflight_limit_reached{job="holdfast"}) == 1'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: 'Unacknowledged messages take too much memory'
-          description: 'Persistent sessions may get only 10 messages at a time, because a node is short of memory.'
-          runbook: docs/operations/alerts.md#holdfastwindowsnarrowed
       - alert: HoldfastRestartLoop
         expr: 'changes(process_start_time_seconds{job="holdfast"}[15m]) > 2'
         labels:

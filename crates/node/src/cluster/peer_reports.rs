@@ -95,11 +95,20 @@ impl PeerReports {
             .any(|(since, serving)| since.elapsed() < fresh && serving.has_capacity)
     }
 
-    /// Returns whether a peer has reported within `fresh` that it is near its memory limit.
-    pub(crate) fn has_peer_near_memory_limit(&self, fresh: Duration) -> bool {
+    /// Returns the lowest bound on the messages in flight that a peer has reported within `fresh`.
+    pub(crate) fn lowest_in_flight_max(&self, fresh: Duration) -> Option<u64> {
         let all = self.serving.lock();
         all.values()
-            .any(|(since, serving)| since.elapsed() < fresh && serving.is_near_memory_limit)
+            .filter(|(since, _)| since.elapsed() < fresh)
+            .filter_map(|(_, serving)| serving.in_flight_max)
+            .min()
+    }
+
+    /// Returns whether a peer has reported within `fresh` that its memory is exhausted.
+    pub(crate) fn has_exhausted_peer(&self, fresh: Duration) -> bool {
+        let all = self.serving.lock();
+        all.values()
+            .any(|(since, serving)| since.elapsed() < fresh && serving.is_memory_exhausted)
     }
 
     /// Returns the lowest applied index of a shard that a serving peer has reported within `fresh`.
@@ -222,7 +231,7 @@ mod tests {
                 has_capacity,
                 applied_index: vec![1, applied],
                 disk_share_bytes: 0,
-                is_near_memory_limit: false,
+                ..Serving::default()
             })
         };
         let known = |fresh| {
@@ -250,5 +259,26 @@ mod tests {
         assert_eq!(common(Duration::ZERO), 0);
         let alone = reports.common_format(std::iter::empty(), fresh);
         assert_eq!(alone, BATCH_FORMAT);
+    }
+
+    #[test]
+    fn the_peer_with_the_least_memory_decides_until_its_report_is_old() {
+        let reports = PeerReports::default();
+        for (peer, in_flight_max) in [(2, None), (3, Some(70)), (4, Some(900))] {
+            let serving = Serving {
+                in_flight_max,
+                is_memory_exhausted: peer == 3,
+                ..Serving::default()
+            };
+            reports.record_serving(NodeId(peer), Some(serving));
+        }
+        let known = |fresh| {
+            (
+                reports.lowest_in_flight_max(fresh),
+                reports.has_exhausted_peer(fresh),
+            )
+        };
+        assert_eq!(known(Duration::MAX), (Some(70), true));
+        assert_eq!(known(Duration::ZERO), (None, false));
     }
 }

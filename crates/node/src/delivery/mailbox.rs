@@ -362,6 +362,7 @@ impl Mailbox {
 
     /// Clears the backlog and releases all delayed acknowledgements when the connection ends.
     pub(crate) fn abandon(&self) {
+        self.unacknowledged.clear();
         let released = {
             let mut queue = self.lock();
             queue.live = Backlog::default();

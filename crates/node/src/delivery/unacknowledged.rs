@@ -40,6 +40,11 @@ impl Unacknowledged {
         state.share.set(cost(messages, 0));
     }
 
+    /// Removes the messages of a connection that has ended from the node's total.
+    pub(crate) fn clear(&self) {
+        self.0.lock().share.set(0);
+    }
+
     /// Returns since when the client has acknowledged nothing, and the bytes that count toward the
     /// node's total. Returns `None` if the client has too few messages to count.
     pub(crate) fn held(&self) -> Option<(Timestamp, usize)> {
@@ -63,5 +68,7 @@ mod tests {
         assert_eq!(client.held(), Some((at(1), total.used())));
         client.set(17, true, at(3));
         assert_eq!(client.held(), Some((at(3), total.used())));
+        client.clear();
+        assert_eq!((client.held(), total.used()), (None, 0));
     }
 }

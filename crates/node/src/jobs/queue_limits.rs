@@ -54,14 +54,15 @@ pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
 /// Returns the messages that the sessions of one shard may have in flight; `None` if every node has
 /// enough memory.
 fn in_flight_max(jobs: &Jobs) -> Option<u64> {
-    let (cluster, overload) = (&jobs.cluster, &jobs.resources.overload);
-    let fresh = cluster.config.cluster.link_timeout();
-    let mut total = Threshold::InFlightMessages.get_u64();
-    if overload.is_near_limit() || cluster.reports.has_peer_near_memory_limit(fresh) {
-        total = total.min(overload.in_flight_max());
-    }
-    let shards = u64::from(cluster.config.cluster.shards).max(1);
-    (total < u64::MAX).then_some(total / shards)
+    let config = &jobs.cluster.config.cluster;
+    let own = jobs.resources.overload.in_flight_max();
+    let of_peers = jobs
+        .cluster
+        .reports
+        .lowest_in_flight_max(config.link_timeout());
+    let for_tests = Some(Threshold::InFlightMessages.get_u64()).filter(|it| *it < u64::MAX);
+    let total = [own, of_peers, for_tests].into_iter().flatten().min()?;
+    Some(total / u64::from(config.shards).max(1))
 }
 
 /// Returns the largest share that a majority of the members can store, so that one node with a full disk

@@ -59,7 +59,8 @@ pub(crate) fn outgoing(monitor: &Monitor) -> Gossip {
                 .map(Shard::applied_index)
                 .collect(),
             disk_share_bytes: monitor.resources.disk.queue_share_bytes(),
-            is_near_memory_limit: monitor.resources.overload.is_near_limit(),
+            in_flight_max: monitor.resources.overload.in_flight_max(),
+            is_memory_exhausted: monitor.resources.overload.is_memory_exhausted(),
         }),
     }
 }

@@ -57,7 +57,6 @@ pub(crate) struct Overload {
     level: AtomicU8,
     /// Whether memory allows clients to restore the subscriptions that Clean Start discarded.
     admits_restoring: AtomicBool,
-    is_near_limit: AtomicBool,
     /// The data in socket buffers that the cgroup is charged for.
     socket_buffer_bytes: AtomicU64,
     reserve: Reserve,
@@ -78,7 +77,6 @@ impl Overload {
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
             admits_restoring: AtomicBool::new(true),
-            is_near_limit: AtomicBool::new(false),
             socket_buffer_bytes: AtomicU64::new(0),
             reserve: Reserve::default(),
             has_many_fan_outs: AtomicBool::new(false),
@@ -137,15 +135,16 @@ impl Overload {
         open.saturating_mul(SOCKET_BYTES).saturating_add(buffers)
     }
 
-    /// Returns how many messages the persistent sessions of all shards may have in flight while a node
-    /// [is near its limit](Self::is_near_limit).
-    pub(crate) fn in_flight_max(&self) -> u64 {
-        self.thresholds.lock().in_flight_max()
+    /// Returns how many messages the persistent sessions of all shards may have in flight; `None` if
+    /// memory is sufficient.
+    pub(crate) fn in_flight_max(&self) -> Option<u64> {
+        let thresholds = *self.thresholds.lock();
+        self.is_memory_low().then(|| thresholds.in_flight_max())
     }
 
-    /// Returns whether at least 75% of `limits.memory_high` is in use, or memory is low already.
-    pub(crate) fn is_near_limit(&self) -> bool {
-        self.is_near_limit.load(Ordering::Relaxed)
+    /// Returns whether the kernel is about to kill the process.
+    pub(crate) fn is_memory_exhausted(&self) -> bool {
+        self.level() >= Level::Exhausted
     }
 
     /// Returns whether memory is so short that messages for persistent sessions are rejected.
@@ -180,8 +179,6 @@ impl Overload {
         self.admits_restoring
             .store(level.admits_restoring(used), Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
-        let is_near_limit = level >= Level::High || thresholds.is_near(used);
-        self.is_near_limit.store(is_near_limit, Ordering::Relaxed);
         count::overload(Resource::Memory.label(), level >= Level::High);
         let high = thresholds.high;
         match level {

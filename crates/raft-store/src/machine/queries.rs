@@ -76,6 +76,12 @@ impl From<QueueExtent> for Extent {
 }
 
 impl Machine {
+    /// Returns the copy of a client ID that its record has, so that all indexes share one
+    /// allocation.
+    pub(super) fn stored_client_id(&self, client_id: &ClientId) -> ClientId {
+        self.sessions.key(client_id).unwrap_or(client_id).clone()
+    }
+
     /// Returns the extent of a hosted session whose connection has sent the positions up to `sent`.
     #[must_use]
     pub fn queue_extent(&self, client_id: &ClientId, sent: u64) -> Option<QueueExtent> {

@@ -482,12 +482,6 @@ impl Machine {
         }
     }
 
-    /// Returns the copy of a client ID that its record has, so that all indexes share one
-    /// allocation.
-    pub(super) fn stored_client_id(&self, client_id: &ClientId) -> ClientId {
-        self.sessions.key(client_id).unwrap_or(client_id).clone()
-    }
-
     /// Removes a record that has no connection, session or former connections.
     fn forget_if_empty(&mut self, client_id: &ClientId) {
         let empty = self.sessions.get(client_id).is_some_and(|record| {

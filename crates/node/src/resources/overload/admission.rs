@@ -222,7 +222,10 @@ impl Resources {
         clean_start: bool,
         mailbox: &Arc<Mailbox>,
     ) -> Result<(), Refused> {
-        if self.overload.level() < Level::Exhausted {
+        if !clean_start && self.would_add_messages_in_flight(client_id) {
+            return Err(Resource::Memory.reject_connect(Request::Connection));
+        }
+        if !self.overload.is_memory_exhausted() {
             return Ok(());
         }
         let has_backlog = |client_id: &ClientId| {
@@ -231,17 +234,26 @@ impl Resources {
                     machine.has_backlog(client_id)
                 })
         };
-        // A session without messages in flight would only add to those that fill the memory.
-        let has_capacity = |machine: &Machine| {
-            !machine.is_in_flight_max_reached() || machine.oldest_in_flight(client_id).is_some()
-        };
-        let shard = self.cluster.shard_of(client_id);
-        let shrinks =
-            clean_start || (has_backlog(client_id) && self.cluster.query(shard, has_capacity));
+        let shrinks = clean_start || has_backlog(client_id);
         if shrinks && self.overload.reserve.join(client_id, mailbox, has_backlog) {
             return Ok(());
         }
         Err(Resource::Memory.reject_connect(Request::Connection))
+    }
+
+    /// Returns whether messages in flight have exhausted the memory of any node, and resuming this
+    /// session would only add to them. Every replica holds those messages.
+    fn would_add_messages_in_flight(&self, client_id: &ClientId) -> bool {
+        let fresh = self.cluster.config.cluster.link_timeout();
+        if !self.overload.is_memory_exhausted() && !self.cluster.reports.has_exhausted_peer(fresh) {
+            return false;
+        }
+        self.cluster
+            .query(self.cluster.shard_of(client_id), |machine| {
+                machine.is_in_flight_max_reached()
+                    && machine.has_backlog(client_id)
+                    && machine.oldest_in_flight(client_id).is_none()
+            })
     }
 
     /// Checks `limits.sessions_max` against the local replicas. A client with an existing session

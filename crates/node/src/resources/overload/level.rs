@@ -15,7 +15,7 @@ const RESTORING_BYTES_MIN: u64 = 96 << 20;
 /// Long filters may take this fraction of `limits.memory_high`. Saving all of them at once takes
 /// about five times their size, which must fit between `memory_high` and the available memory.
 const LONG_FILTERS_DIVISOR: u64 = 32;
-/// Near the limit, the persistent sessions may have this many messages in flight for each MiB of
+/// While memory is short, the persistent sessions may have this many messages in flight for each MiB of
 /// `limits.memory_high`. They take about an eighth of that memory.
 const IN_FLIGHT_PER_MIB: u64 = 400;
 /// The persistent sessions may have this many messages in flight, however low `limits.memory_high` is.
