@@ -20,8 +20,9 @@ use crate::delivery::mailbox::Mail;
 use crate::delivery::member_load::Activity;
 use crate::metrics::causes::CloseCause;
 
-/// Largest capacity that the empty mail buffer keeps for reuse.
-const MAIL_KEPT_MAX: usize = 64;
+/// Largest capacity that the empty mail buffer keeps for reuse. A connection has two such buffers, and
+/// keeps them while it is idle.
+const MAIL_KEPT_MAX: usize = 8;
 
 /// The mail that a connection has taken from its mailbox but not processed.
 #[derive(Debug, Default)]
