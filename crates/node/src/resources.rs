@@ -83,7 +83,6 @@ impl Resources {
         self.overload.set_limits(limits);
         let buffers_max = usize::try_from(limits.buffers_max_bytes).unwrap_or(usize::MAX);
         self.pressure.budget.set_max(buffers_max);
-        self.pressure.unacknowledged.set_max(buffers_max);
     }
 
     /// Returns whether an outbox exceeds its size limit, in which case publishers must wait.

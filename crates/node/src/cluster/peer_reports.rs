@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use raft_store::storage::history::DirectoryId;
 use raft_store::{BATCH_FORMAT, Incarnation, NodeId, ShardId};
 
-use crate::base::proto::Serving;
+use crate::base::proto::{MemoryShortage, Serving};
 
 /// The newest reports of the peers.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ pub(crate) struct PeerReports {
     starting: Mutex<BTreeSet<NodeId>>,
     /// The peers that last reported that they serve clients, and when they did.
     serving: Mutex<BTreeMap<NodeId, (Instant, Serving)>>,
+    /// The peers that last reported a shortage of memory, and when they did.
+    memory_shortages: Mutex<BTreeMap<NodeId, (Instant, MemoryShortage)>>,
     /// The disk share that each peer last reported, which outlasts its absence.
     disk_shares: Mutex<BTreeMap<NodeId, u64>>,
     /// Whether each peer is impaired, its round trip to a majority, and when it reported them.
@@ -95,20 +97,20 @@ impl PeerReports {
             .any(|(since, serving)| since.elapsed() < fresh && serving.has_capacity)
     }
 
-    /// Returns the lowest bound on the messages in flight that a peer has reported within `fresh`.
-    pub(crate) fn lowest_in_flight_max(&self, fresh: Duration) -> Option<u64> {
-        let all = self.serving.lock();
-        all.values()
-            .filter(|(since, _)| since.elapsed() < fresh)
-            .filter_map(|(_, serving)| serving.in_flight_max)
-            .min()
+    /// Records a peer's shortage of memory; `None` if it has none.
+    pub(crate) fn record_memory_shortage(&self, peer: NodeId, shortage: Option<MemoryShortage>) {
+        let mut all = self.memory_shortages.lock();
+        match shortage {
+            Some(shortage) => all.insert(peer, (Instant::now(), shortage)),
+            None => all.remove(&peer),
+        };
     }
 
-    /// Returns whether a peer has reported within `fresh` that its memory is exhausted.
-    pub(crate) fn has_exhausted_peer(&self, fresh: Duration) -> bool {
-        let all = self.serving.lock();
-        all.values()
-            .any(|(since, serving)| since.elapsed() < fresh && serving.is_memory_exhausted)
+    /// Returns the shortages of memory that peers have reported within `fresh`.
+    pub(crate) fn memory_shortages(&self, fresh: Duration) -> Vec<MemoryShortage> {
+        let all = self.memory_shortages.lock();
+        let recent = all.values().filter(|(since, _)| since.elapsed() < fresh);
+        recent.map(|(_, shortage)| *shortage).collect()
     }
 
     /// Returns the lowest applied index of a shard that a serving peer has reported within `fresh`.
@@ -231,7 +233,6 @@ mod tests {
                 has_capacity,
                 applied_index: vec![1, applied],
                 disk_share_bytes: 0,
-                ..Serving::default()
             })
         };
         let known = |fresh| {
@@ -262,23 +263,13 @@ mod tests {
     }
 
     #[test]
-    fn the_peer_with_the_least_memory_decides_until_its_report_is_old() {
-        let reports = PeerReports::default();
-        for (peer, in_flight_max) in [(2, None), (3, Some(70)), (4, Some(900))] {
-            let serving = Serving {
-                in_flight_max,
-                is_memory_exhausted: peer == 3,
-                ..Serving::default()
-            };
-            reports.record_serving(NodeId(peer), Some(serving));
-        }
-        let known = |fresh| {
-            (
-                reports.lowest_in_flight_max(fresh),
-                reports.has_exhausted_peer(fresh),
-            )
-        };
-        assert_eq!(known(Duration::MAX), (Some(70), true));
-        assert_eq!(known(Duration::ZERO), (None, false));
+    fn a_shortage_of_memory_counts_until_it_ends_or_its_report_is_old() {
+        let (reports, shortage) = (PeerReports::default(), MemoryShortage::default());
+        reports.record_memory_shortage(NodeId(2), Some(shortage));
+        reports.record_serving(NodeId(2), None);
+        assert_eq!(reports.memory_shortages(Duration::MAX), [shortage]);
+        assert_eq!(reports.memory_shortages(Duration::ZERO), []);
+        reports.record_memory_shortage(NodeId(2), None);
+        assert_eq!(reports.memory_shortages(Duration::MAX), []);
     }
 }

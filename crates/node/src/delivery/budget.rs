@@ -57,7 +57,8 @@ impl BufferBudget {
         self.max.store(max, Ordering::Relaxed);
     }
 
-    fn max(&self) -> usize {
+    /// Returns the limit in bytes.
+    pub(crate) fn max(&self) -> usize {
         self.max.load(Ordering::Relaxed)
     }
 
@@ -211,11 +212,6 @@ impl Share {
     /// Returns the budget that this share belongs to.
     pub(crate) fn budget(&self) -> &Arc<BufferBudget> {
         &self.budget
-    }
-
-    /// Returns the bytes that this share adds to its budget.
-    pub(crate) fn counted(&self) -> usize {
-        self.counted
     }
 
     /// Sets the current usage. Small changes do not touch the shared counter.

@@ -1,5 +1,6 @@
 //! The buffer budget and the slow subscribers of one node.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -13,9 +14,8 @@ use crate::delivery::mailbox::Mailbox;
 pub(crate) struct Pressure {
     /// The memory budget for data in transit to and from clients.
     pub(crate) budget: Arc<BufferBudget>,
-    /// The memory of the messages that transient sessions have sent, and that await acknowledgement. It
-    /// has the same limit as `budget`, but that limit applies only while memory is short.
-    pub(crate) unacknowledged: Arc<BufferBudget>,
+    /// The memory of the messages that transient sessions have sent, and that await acknowledgement.
+    pub(crate) unacknowledged: Arc<AtomicUsize>,
     /// Connections that are delaying acknowledgements, at most one entry each.
     slow: Mutex<Vec<Weak<Mailbox>>>,
 }
@@ -25,7 +25,7 @@ impl Pressure {
     pub(crate) fn new(budget_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             budget: BufferBudget::new(budget_bytes),
-            unacknowledged: BufferBudget::new(budget_bytes),
+            unacknowledged: Arc::default(),
             slow: Mutex::new(Vec::new()),
         })
     }

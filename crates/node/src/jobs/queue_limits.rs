@@ -54,15 +54,11 @@ pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
 /// Returns the messages that the sessions of one shard may have in flight; `None` if every node has
 /// enough memory.
 fn in_flight_max(jobs: &Jobs) -> Option<u64> {
-    let config = &jobs.cluster.config.cluster;
-    let own = jobs.resources.overload.in_flight_max();
-    let of_peers = jobs
-        .cluster
-        .reports
-        .lowest_in_flight_max(config.link_timeout());
+    let shortages = jobs.resources.memory_shortages();
+    let bounds = shortages.iter().map(|shortage| shortage.in_flight_max);
     let for_tests = Some(Threshold::InFlightMessages.get_u64()).filter(|it| *it < u64::MAX);
-    let total = [own, of_peers, for_tests].into_iter().flatten().min()?;
-    Some(total / u64::from(config.shards).max(1))
+    let total = bounds.chain(for_tests).min()?;
+    Some(total / u64::from(jobs.cluster.config.cluster.shards).max(1))
 }
 
 /// Returns the largest share that a majority of the members can store, so that one node with a full disk

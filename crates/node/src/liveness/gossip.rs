@@ -59,9 +59,8 @@ pub(crate) fn outgoing(monitor: &Monitor) -> Gossip {
                 .map(Shard::applied_index)
                 .collect(),
             disk_share_bytes: monitor.resources.disk.queue_share_bytes(),
-            in_flight_max: monitor.resources.overload.in_flight_max(),
-            is_memory_exhausted: monitor.resources.overload.is_memory_exhausted(),
         }),
+        memory_shortage: monitor.resources.overload.memory_shortage(),
     }
 }
 
@@ -114,6 +113,9 @@ pub(crate) fn receive(cluster: &Cluster, peer: NodeId, gossip: Gossip) {
         .reports
         .record_responsiveness(peer, gossip.is_impaired, round_trip);
     cluster.reports.record_serving(peer, gossip.serving);
+    cluster
+        .reports
+        .record_memory_shortage(peer, gossip.memory_shortage);
     let reports = gossip
         .reports
         .iter()

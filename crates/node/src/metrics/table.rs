@@ -265,8 +265,8 @@ declare_metrics! {
         "Unacknowledged QoS 1 and 2 messages, by direction: from clients of this node (in), or to \
          sessions in the shards that it leads (out).";
     INFLIGHT_LIMIT_REACHED: Gauge = "holdfast_inflight_limit_reached" ["shard"],
-        "1 while the persistent sessions of a shard have as many messages in flight as \
-         limits.memory_high allows, so that their windows are narrowed; otherwise 0.";
+        "1 while a node is under memory pressure and the persistent sessions of a shard have so \
+         many messages in flight that their windows are narrowed; otherwise 0.";
     QUEUED_MESSAGES: Gauge = "holdfast_queued_messages" [],
         "Messages queued for sessions in the shards that this node leads.";
     QUEUED_BYTES: Gauge = "holdfast_queued_bytes" [],

@@ -26,6 +26,7 @@ use self::level::{Level, Thresholds, Usage};
 use self::page_permits::PagePermits;
 use self::subscription_pace::SubscriptionPace;
 use self::subscription_permits::SubscriptionPermits;
+use crate::base::proto::MemoryShortage;
 use crate::base::{memory, ticks};
 use crate::config::LimitsConfig;
 use crate::metrics::sums::SUMS;
@@ -135,16 +136,12 @@ impl Overload {
         open.saturating_mul(SOCKET_BYTES).saturating_add(buffers)
     }
 
-    /// Returns how many messages the persistent sessions of all shards may have in flight; `None` if
-    /// memory is sufficient.
-    pub(crate) fn in_flight_max(&self) -> Option<u64> {
-        let thresholds = *self.thresholds.lock();
-        self.is_memory_low().then(|| thresholds.in_flight_max())
-    }
-
-    /// Returns whether the kernel is about to kill the process.
-    pub(crate) fn is_memory_exhausted(&self) -> bool {
-        self.level() >= Level::Exhausted
+    /// Returns what this node asks of the cluster; `None` if memory is sufficient.
+    pub(crate) fn memory_shortage(&self) -> Option<MemoryShortage> {
+        self.is_memory_low().then(|| MemoryShortage {
+            in_flight_max: self.thresholds.lock().in_flight_max(),
+            is_exhausted: self.level() >= Level::Exhausted,
+        })
     }
 
     /// Returns whether memory is so short that messages for persistent sessions are rejected.

@@ -2,11 +2,13 @@
 //! that hold too much of the node's memory.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_store::CloseReason;
 
-use crate::base::ticks;
+use crate::base::{clock, ticks};
+use crate::delivery::backlog::STUCK_AFTER;
 use crate::delivery::mailbox::Mail;
 use crate::metrics::count;
 use crate::resources::Resources;
@@ -53,37 +55,57 @@ fn close_largest(resources: &Resources) {
     );
 }
 
-/// Closes transient subscribers if their unacknowledged messages exceed the node's limit, starting
-/// with those that have acknowledged nothing for the longest time. Call while memory is short.
+/// Closes transient subscribers while their unacknowledged messages exceed the limit for buffers. Call
+/// while memory is short.
 pub(crate) fn close_unacknowledging(resources: &Resources) {
-    let total = &resources.pressure.unacknowledged;
+    let total = resources.pressure.unacknowledged.load(Ordering::Relaxed);
+    let excess = total.saturating_sub(resources.pressure.budget.max());
     let local = resources.cluster.dispatch.incarnation();
-    let Some(local) = local.filter(|_| total.is_full()) else {
+    let Some(local) = local.filter(|_| excess > 0) else {
         return;
     };
     let mut holders = Vec::new();
     for (_, mailbox) in local.registry.mailboxes() {
         if let Some((since, bytes)) = mailbox.unacknowledged.held() {
-            holders.push((since, bytes, mailbox));
+            holders.push((clock::timestamp().since(since), bytes, mailbox));
         }
     }
-    holders.sort_by_key(|(since, ..)| *since);
-    let sizes = holders.iter().map(|(_, bytes, _)| *bytes);
-    holders.truncate(count_to_close(sizes, total.excess()));
-    holders.retain(|(.., mailbox)| !mailbox.is_closing());
-    for (.., mailbox) in &holders {
-        mailbox.push(Mail::Close(CloseReason::QueueFull));
+    let mut closed = 0_usize;
+    for mailbox in most_silent(holders, excess, resources.overload.is_shortage_severe()) {
+        if !mailbox.is_closing() {
+            mailbox.push(Mail::Close(CloseReason::QueueFull));
+            closed += 1;
+        }
     }
-    if !holders.is_empty() {
+    if closed > 0 {
         tracing::warn!(
-            closed = holders.len(),
-            "memory is low; closing transient subscribers that do not acknowledge their messages"
+            closed,
+            "memory is low; closing transient subscribers with many unacknowledged messages"
         );
     }
 }
 
+/// Returns the subscribers to close in order to free `excess` bytes. Each of the `holders` has the time
+/// since its last acknowledgement, and its bytes. Only a severe shortage closes one that is not stuck.
+fn most_silent<S>(
+    mut holders: Vec<(Duration, usize, S)>,
+    mut excess: usize,
+    is_severe: bool,
+) -> Vec<S> {
+    holders.sort_by_key(|(silence, ..)| std::cmp::Reverse(*silence));
+    let mut chosen = Vec::new();
+    for (silence, bytes, subscriber) in holders {
+        if excess == 0 || (silence < STUCK_AFTER && !is_severe) {
+            break;
+        }
+        excess = excess.saturating_sub(bytes);
+        chosen.push(subscriber);
+    }
+    chosen
+}
+
 /// Returns how many connections must close to free `excess` bytes. `sizes` are what the connections
-/// hold, in the order in which they would be closed.
+/// hold, the largest first.
 fn count_to_close(sizes: impl Iterator<Item = usize>, mut excess: usize) -> usize {
     let mut count = 0;
     for bytes in sizes {
@@ -110,5 +132,13 @@ mod tests {
         assert_eq!(count(64 << 10, 100 << 20), 1_600);
         assert_eq!(count(HELD_BYTES_MIN, usize::MAX), 5_000);
         assert_eq!(count(HELD_BYTES_MIN - 1, usize::MAX), 0);
+    }
+
+    #[test]
+    fn a_subscriber_that_has_just_acknowledged_is_closed_last_and_only_in_a_severe_shortage() {
+        let holders = || vec![(Duration::ZERO, 10, "busy"), (STUCK_AFTER, 10, "stuck")];
+        assert_eq!(most_silent(holders(), 20, false), ["stuck"]);
+        assert_eq!(most_silent(holders(), 10, true), ["stuck"]);
+        assert_eq!(most_silent(holders(), 20, true), ["stuck", "busy"]);
     }
 }

@@ -98,14 +98,14 @@ pub(super) fn check_pressure(
     resources.admit_under_pressure(client_id.as_ref(), kind)
 }
 
-/// While memory is exhausted, admits an authenticated client only if it shrinks the state.
+/// Rejects an authenticated client if it would add to the memory of a node that has none left.
 pub(super) fn reserve(
     resources: &Resources,
     connect: &Connect,
     origin: &Origin,
     mailbox: &Arc<Mailbox>,
 ) -> Result<(), Refused> {
-    if origin.is_bridge || !resources.is_under_pressure() {
+    if origin.is_bridge {
         return Ok(());
     }
     let client_id = ClientId::new(connect.client_id.as_str());

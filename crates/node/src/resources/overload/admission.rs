@@ -10,6 +10,7 @@ use raft_store::{CloseReason, Machine};
 
 use super::level::Level;
 use crate::access::refused::Refused;
+use crate::base::proto::MemoryShortage;
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
@@ -225,7 +226,7 @@ impl Resources {
         if !clean_start && self.would_add_messages_in_flight(client_id) {
             return Err(Resource::Memory.reject_connect(Request::Connection));
         }
-        if !self.overload.is_memory_exhausted() {
+        if self.overload.level() < Level::Exhausted {
             return Ok(());
         }
         let has_backlog = |client_id: &ClientId| {
@@ -241,11 +242,18 @@ impl Resources {
         Err(Resource::Memory.reject_connect(Request::Connection))
     }
 
+    /// Returns the current shortages of memory of all nodes.
+    pub(crate) fn memory_shortages(&self) -> Vec<MemoryShortage> {
+        let fresh = self.cluster.config.cluster.link_timeout();
+        let mut shortages = self.cluster.reports.memory_shortages(fresh);
+        shortages.extend(self.overload.memory_shortage());
+        shortages
+    }
+
     /// Returns whether messages in flight have exhausted the memory of any node, and resuming this
     /// session would only add to them. Every replica holds those messages.
     fn would_add_messages_in_flight(&self, client_id: &ClientId) -> bool {
-        let fresh = self.cluster.config.cluster.link_timeout();
-        if !self.overload.is_memory_exhausted() && !self.cluster.reports.has_exhausted_peer(fresh) {
+        if !self.memory_shortages().iter().any(|it| it.is_exhausted) {
             return false;
         }
         self.cluster
