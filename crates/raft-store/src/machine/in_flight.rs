@@ -13,8 +13,8 @@ use session::{NARROW_WINDOW, Session};
 
 use super::{Machine, SessionRecord};
 
-/// A session that acknowledges may exceed the bound by this fraction of it. Clients that have stopped
-/// acknowledging therefore do not slow down those that still do.
+/// Sessions that acknowledge may take the shard beyond the bound by this fraction of it. That reserve
+/// does not help while the messages from before the bound was set already exceed it.
 const RESERVE_DIVISOR: usize = 4;
 /// Subscription Identifiers of this size take as much memory as a message in flight, and count as one.
 pub(super) const IDENTIFIER_BYTES_PER_MESSAGE: usize = 256;
