@@ -87,6 +87,7 @@ use crate::delivery::turn::Allowance;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::CloseCause;
 use crate::metrics::count::Tally;
+use crate::resources::overload::Charge;
 
 pub(crate) use connect::accept;
 pub(crate) use refusal::{rejected_connection, timed_out};
@@ -112,6 +113,8 @@ pub(crate) struct Connection {
     read_allowance: Allowance,
     /// The session, either in its shard or in local memory.
     session_store: SessionStore,
+    /// The memory that the connection will take when it gets the state of its session.
+    charge: Option<Charge>,
     /// The memory of a transient session's queue that the session does not count.
     queue_overhead: QueueOverhead,
     /// Decides what is sent to the client next.
@@ -186,6 +189,7 @@ impl Connection {
             mailbox,
             inbox: Inbox::default(),
             session_store,
+            charge: None,
             queue_overhead: QueueOverhead::default(),
             sender,
             publishes: PendingPublishes::new(),

@@ -35,6 +35,7 @@ use crate::delivery::registry::Service;
 use crate::delivery::waiter::CommandWaiter;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count::{self, SessionOutcome};
+use crate::resources::overload::Charge;
 use crate::transport::{Origin, Transport};
 
 pub(super) use load::wait_for_slot;
@@ -234,11 +235,14 @@ async fn open(
         negotiated.client_id = assigned;
     }
     let rights = admitted.rights(&negotiated.client_id);
-    let reserve = |()| load::reserve(&broker.resources, connect, &origin, &mailbox);
-    if let Err(refused) = check_will(&rights, connect).and_then(reserve) {
-        local.registry.close(connection);
-        return refuse(wire, connect, &origin, refused).await;
-    }
+    let charge = |()| load::charge(&broker.resources, connect, &origin, &mailbox);
+    let charge = match check_will(&rights, connect).and_then(charge) {
+        Ok(charge) => charge,
+        Err(refused) => {
+            local.registry.close(connection);
+            return refuse(wire, connect, &origin, refused).await;
+        }
+    };
     let shard = broker.cluster.shard_of(&negotiated.client_id);
     let discarded = load::discarded(&broker.resources, connect, &negotiated.client_id);
     let command = negotiated.connect_command(&broker.cluster, connect, holder, &admitted, &origin);
@@ -246,6 +250,7 @@ async fn open(
     let opened = match Opened::of(response.as_ref()) {
         Ok(opened) => opened,
         Err(refused) => {
+            drop(charge);
             local.registry.close(connection);
             refuse(wire, connect, &origin, refused).await;
             if response.is_none() {
@@ -270,6 +275,7 @@ async fn open(
             mailbox,
             opened,
             discarded,
+            charge,
         },
     )
     .await
@@ -327,6 +333,7 @@ struct OpenSession {
     opened: Opened,
     /// The number of subscriptions of the session that Clean Start discarded, if there was one.
     discarded: Option<usize>,
+    charge: Option<Charge>,
 }
 
 /// The shard's response to `Connect`.
@@ -388,6 +395,7 @@ async fn begin(
         mailbox,
         opened,
         discarded,
+        charge,
     } = session;
     let Request {
         connect,
@@ -442,6 +450,7 @@ async fn begin(
     connection.client.access.mark_changed();
     connection.gate.ticket = arrival.ticket;
     connection.gate.former_wills = former_wills;
+    connection.charge = charge;
     connection.subscriptions.restorable = discarded.unwrap_or(0);
     Some(connection)
 }

@@ -59,7 +59,9 @@ impl Connection {
         // These were granted on another connection, possibly under different ACL rules.
         self.recheck(subscriptions);
         self.report_rights();
-        self.feed_and_send(Input::Resumed(resend), None)
+        self.feed_and_send(Input::Resumed(resend), None)?;
+        self.charge = None;
+        Ok(())
     }
 
     pub(super) fn on_acknowledgement(

@@ -7,8 +7,10 @@
 
 mod admission;
 mod connect_queue;
+mod headroom;
 mod level;
 mod page_permits;
+mod reserve;
 mod subscription_pace;
 mod subscription_permits;
 
@@ -20,10 +22,11 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use self::admission::Reserve;
 use self::connect_queue::ConnectQueue;
+use self::headroom::{Headroom, Settled};
 use self::level::{Level, Thresholds, Usage};
 use self::page_permits::PagePermits;
+use self::reserve::Reserve;
 use self::subscription_pace::SubscriptionPace;
 use self::subscription_permits::SubscriptionPermits;
 use crate::base::proto::MemoryShortage;
@@ -36,6 +39,7 @@ use crate::resources::slow_subscribers::close_unacknowledging;
 
 pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 pub(crate) use self::connect_queue::Ticket;
+pub(crate) use self::headroom::Charge;
 pub(crate) use self::subscription_pace::{Paced, TooLate};
 
 /// Interval between samples while memory is far from the limit.
@@ -46,6 +50,14 @@ const NEAR_SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 const CGROUP_INTERVAL: Duration = Duration::from_secs(1);
 /// The kernel's structures for a socket. A cgroup is charged for them, but they are not resident.
 const SOCKET_BYTES: u64 = 4096;
+
+/// One measurement of the memory.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    /// The memory that counts toward a cgroup limit and that the kernel cannot reclaim.
+    charged: u64,
+    settled: Settled,
+}
 
 /// The state of overload protection.
 #[derive(Debug)]
@@ -60,6 +72,7 @@ pub(crate) struct Overload {
     admits_restoring: AtomicBool,
     /// The data in socket buffers that the cgroup is charged for.
     socket_buffer_bytes: AtomicU64,
+    headroom: Headroom,
     reserve: Reserve,
     has_many_fan_outs: AtomicBool,
     /// Paces requests that involve many subscriptions.
@@ -79,6 +92,7 @@ impl Overload {
             level: AtomicU8::new(Level::Normal as u8),
             admits_restoring: AtomicBool::new(true),
             socket_buffer_bytes: AtomicU64::new(0),
+            headroom: Headroom::new(),
             reserve: Reserve::default(),
             has_many_fan_outs: AtomicBool::new(false),
             subscriptions: SubscriptionPace::default(),
@@ -105,7 +119,7 @@ impl Overload {
     pub(crate) fn set_limits(&self, limits: &LimitsConfig) {
         self.connects.set_limits(limits);
         self.read_cgroup(limits);
-        self.update_level(self.charged_bytes());
+        self.update_level(self.sample());
     }
 
     /// Derives the thresholds from the available memory, which changes when a pod is resized.
@@ -122,11 +136,12 @@ impl Overload {
         count::memory_limit(memory_high);
     }
 
-    /// Returns the memory that counts toward a cgroup limit and that the kernel cannot reclaim. If
-    /// the resident size is unknown, memory is assumed to be sufficient.
-    fn charged_bytes(&self) -> u64 {
+    /// Measures the memory. If the resident size is unknown, memory is assumed to be sufficient.
+    fn sample(&self) -> Sample {
+        let settled = self.headroom.settled();
         let resident = metrics::resident_bytes().unwrap_or(0);
-        resident.saturating_add(self.socket_bytes())
+        let charged = resident.saturating_add(self.socket_bytes());
+        Sample { charged, settled }
     }
 
     fn socket_bytes(&self) -> u64 {
@@ -162,7 +177,7 @@ impl Overload {
         Level::from_repr(self.level.load(Ordering::Relaxed))
     }
 
-    fn update_level(&self, charged: u64) {
+    fn update_level(&self, Sample { charged, settled }: Sample) {
         let thresholds = self.thresholds.lock();
         let unused = if thresholds.is_near(charged) {
             self.socket_bytes()
@@ -172,7 +187,10 @@ impl Overload {
         };
         let used = charged.saturating_sub(unused);
         let previous = self.level();
-        let level = thresholds.level(Usage { used, charged }, previous);
+        let usage = Usage { used, charged };
+        let level = thresholds.level(usage, previous);
+        self.headroom
+            .record_sample(settled, thresholds.free_bytes(usage, level));
         self.admits_restoring
             .store(level.admits_restoring(used), Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
@@ -215,18 +233,18 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
             cgroup_due = Instant::now() + CGROUP_INTERVAL;
         }
         let thresholds = *overload.thresholds.lock();
-        let mut charged = overload.charged_bytes();
-        if charged >= thresholds.high {
+        let mut sample = overload.sample();
+        if sample.charged >= thresholds.high {
             if spawn_blocking(memory::release_unused).await.is_err() {
                 return;
             }
-            charged = overload.charged_bytes();
+            sample = overload.sample();
         }
-        overload.update_level(charged);
+        overload.update_level(sample);
         if overload.is_memory_low() {
             close_unacknowledging(&resources);
         }
-        let interval = if thresholds.is_near(charged) {
+        let interval = if thresholds.is_near(sample.charged) {
             NEAR_SAMPLE_INTERVAL
         } else {
             SAMPLE_INTERVAL

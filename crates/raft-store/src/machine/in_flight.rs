@@ -134,6 +134,13 @@ impl Machine {
             .is_some_and(|bound| self.in_flight.messages >= bound)
     }
 
+    /// Returns what a session's messages in flight count toward the bound.
+    #[must_use]
+    pub fn in_flight_weight(&self, client_id: &ClientId) -> usize {
+        let record = self.sessions.get(client_id);
+        record.map_or(0, SessionRecord::in_flight_weight)
+    }
+
     /// Returns a set that includes every session whose window a step can fill now.
     pub(super) fn fillable(&self) -> &BTreeSet<ClientId> {
         if self.is_in_flight_max_reached() {

@@ -14,7 +14,7 @@ use crate::delivery::mailbox::Mailbox;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 use crate::resources::Resources;
-use crate::resources::overload::{Paced, SessionKind, Ticket, TooLate};
+use crate::resources::overload::{Charge, Paced, SessionKind, Ticket, TooLate};
 use crate::transport::Origin;
 
 const RATE_EXCEEDED: Refused = Refused::of(RejectCause::ConnectRate);
@@ -98,21 +98,25 @@ pub(super) fn check_pressure(
     resources.admit_under_pressure(client_id.as_ref(), kind)
 }
 
-/// Rejects an authenticated client if it would add to the memory of a node that has none left.
-pub(super) fn reserve(
+/// Charges an authenticated client for the memory of its connection. Bridges are exempt.
+///
+/// # Errors
+/// The node has no memory for the connection.
+pub(super) fn charge(
     resources: &Resources,
     connect: &Connect,
     origin: &Origin,
     mailbox: &Arc<Mailbox>,
-) -> Result<(), Refused> {
+) -> Result<Option<Charge>, Refused> {
     if origin.is_bridge {
-        return Ok(());
+        return Ok(None);
     }
-    let client_id = ClientId::new(connect.client_id.as_str());
-    let Ok(client_id) = client_id else {
-        return resources.admit_under_pressure(None, SessionKind::Transient);
-    };
-    resources.admit_to_reserve(&client_id, connect.clean_start, mailbox)
+    let client_id = ClientId::new(connect.client_id.as_str()).ok();
+    if client_id.is_none() {
+        resources.admit_under_pressure(None, SessionKind::Transient)?;
+    }
+    let charge = resources.admit_connection(client_id.as_ref(), connect.clean_start, mailbox)?;
+    Ok(Some(charge))
 }
 
 /// Returns the number of subscriptions of the session that the CONNECT discards, if it discards one.

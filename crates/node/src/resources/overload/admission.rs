@@ -1,27 +1,22 @@
 //! Decides which requests a node rejects while memory or disk space is short. Each decision reads
 //! the local replica, which may lag; a client that it rejects for that reason succeeds on a retry.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use codec::{ClientId, Message, Qos, TopicFilter};
-use parking_lot::Mutex;
-use raft_store::{CloseReason, Machine};
+use raft_store::Machine;
 
+use super::headroom::{Charge, connection_bytes};
 use super::level::Level;
 use crate::access::refused::Refused;
 use crate::base::proto::MemoryShortage;
-use crate::delivery::mailbox::{Mail, Mailbox};
+use crate::delivery::mailbox::Mailbox;
 use crate::delivery::routes::Routes;
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::metrics::causes::{CloseCause, LossCause, RejectCause};
 use crate::metrics::count;
 use crate::resources::Resources;
 
-/// The number of connections that are admitted while memory is exhausted.
-const RESERVE_MAX: usize = 256;
-/// The connections of a full reserve that one CONNECT checks for a place.
-const RESERVE_CHECKS_MAX: usize = 16;
 /// The subscriptions that a transient session is assumed to have. Only its node knows the number.
 const TRANSIENT_SUBSCRIPTIONS: usize = 16;
 
@@ -125,37 +120,6 @@ pub(crate) enum SessionKind {
     Hosted,
 }
 
-/// The connections that were admitted while memory was exhausted.
-#[derive(Debug, Default)]
-pub(super) struct Reserve(Mutex<VecDeque<(ClientId, Weak<Mailbox>)>>);
-
-impl Reserve {
-    /// Adds a connection, and returns whether there was a place. If necessary, closes a connection
-    /// that has no backlog left.
-    fn join(
-        &self,
-        client_id: &ClientId,
-        mailbox: &Arc<Mailbox>,
-        has_backlog: impl Fn(&ClientId) -> bool,
-    ) -> bool {
-        let mut members = self.0.lock();
-        members.retain(|(_, mailbox)| mailbox.strong_count() > 0);
-        if members.len() >= RESERVE_MAX {
-            let mut checked = members.iter().take(RESERVE_CHECKS_MAX);
-            let Some(drained) = checked.position(|(member, _)| !has_backlog(member)) else {
-                members.rotate_left(RESERVE_CHECKS_MAX);
-                return false;
-            };
-            let drained = members.remove(drained);
-            if let Some(mailbox) = drained.and_then(|(_, mailbox)| mailbox.upgrade()) {
-                mailbox.push(Mail::Close(CloseReason::QueueFull));
-            }
-        }
-        members.push_back((client_id.clone(), Arc::downgrade(mailbox)));
-        true
-    }
-}
-
 /// Returns whether a QoS 1 or 2 message with these routes would be queued in a shard.
 pub(crate) fn is_stored(routes: &Routes) -> bool {
     let is_shard = |group: &SharedRoute| matches!(group.place, Some(GroupTarget::Shard(_)));
@@ -213,21 +177,29 @@ impl Resources {
         Ok(())
     }
 
-    /// While memory is exhausted, gives an authenticated client a place in the reserve.
+    /// Charges an authenticated client for the memory of its connection. If the node has too little,
+    /// a client that can free memory gets a place in the reserve. `client_id` is `None` if the broker
+    /// assigns it.
     ///
     /// # Errors
-    /// The client can free no memory, or the reserve is full.
-    pub(crate) fn admit_to_reserve(
+    /// The connection does not fit, and the client can free no memory or the reserve is full.
+    pub(crate) fn admit_connection(
         &self,
-        client_id: &ClientId,
+        client_id: Option<&ClientId>,
         clean_start: bool,
         mailbox: &Arc<Mailbox>,
-    ) -> Result<(), Refused> {
-        if !clean_start && self.would_add_messages_in_flight(client_id) {
-            return Err(Resource::Memory.reject_connect(Request::Connection));
+    ) -> Result<Charge, Refused> {
+        let rejected = || Resource::Memory.reject_connect(Request::Connection);
+        let resumed = client_id.filter(|_| !clean_start);
+        if resumed.is_some_and(|client_id| self.would_add_messages_in_flight(client_id)) {
+            return Err(rejected());
         }
-        if self.overload.level() < Level::Exhausted {
-            return Ok(());
+        let bytes = match resumed {
+            Some(client_id) => self.bytes_to_resume(client_id),
+            None => connection_bytes(0, 0),
+        };
+        if let Some(charge) = self.overload.headroom.try_charge(bytes) {
+            return Ok(charge);
         }
         let has_backlog = |client_id: &ClientId| {
             self.cluster
@@ -235,11 +207,24 @@ impl Resources {
                     machine.has_backlog(client_id)
                 })
         };
-        let shrinks = clean_start || has_backlog(client_id);
-        if shrinks && self.overload.reserve.join(client_id, mailbox, has_backlog) {
-            return Ok(());
+        let Some(client_id) = client_id else {
+            return Err(rejected());
+        };
+        let shrinks = (clean_start && self.cluster.knows(client_id)) || has_backlog(client_id);
+        let reserve = &self.overload.reserve;
+        if shrinks && reserve.join(client_id, mailbox, bytes, has_backlog) {
+            return Ok(self.overload.headroom.charge(bytes));
         }
-        Err(Resource::Memory.reject_connect(Request::Connection))
+        Err(rejected())
+    }
+
+    /// Returns the memory of a connection that resumes a client's session, if there is one.
+    fn bytes_to_resume(&self, client_id: &ClientId) -> u64 {
+        self.cluster
+            .query(self.cluster.shard_of(client_id), |machine| {
+                let subscriptions = machine.hosted_subscription_count(client_id).unwrap_or(0);
+                connection_bytes(subscriptions, machine.in_flight_weight(client_id))
+            })
     }
 
     /// Returns the current shortages of memory of all nodes.
@@ -260,7 +245,7 @@ impl Resources {
             .query(self.cluster.shard_of(client_id), |machine| {
                 machine.is_in_flight_max_reached()
                     && machine.has_backlog(client_id)
-                    && machine.oldest_in_flight(client_id).is_none()
+                    && machine.in_flight_weight(client_id) == 0
             })
     }
 
@@ -409,40 +394,5 @@ impl Resources {
         };
         let mut shards = self.cluster.shards.iter();
         message.qos != Qos::AtMostOnce && shards.any(|shard| shard.with_machine(exceeds))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::delivery::backlog::LiveLimits;
-    use crate::delivery::pressure::Pressure;
-
-    #[test]
-    fn a_full_reserve_closes_a_drained_connection_for_the_next_consumer() {
-        let pressure = Pressure::new(1 << 20);
-        let mailbox = || {
-            let limits = LiveLimits {
-                messages_max: 1,
-                bytes_max: 1,
-            };
-            Arc::new(Mailbox::new(limits, &pressure))
-        };
-        let id = |number: usize| ClientId::new(&number.to_string()).unwrap();
-        let reserve = Reserve::default();
-        let mut members: Vec<_> = (0..RESERVE_MAX).map(|_| mailbox()).collect();
-        for (number, member) in members.iter().enumerate() {
-            assert!(reserve.join(&id(number), member, |_| true));
-        }
-        let (next, later) = (mailbox(), mailbox());
-        assert!(!reserve.join(&id(1_000), &next, |_| true));
-        members.pop();
-        assert!(reserve.join(&id(1_000), &next, |_| true));
-
-        let mut attempts = 0..RESERVE_MAX / RESERVE_CHECKS_MAX;
-        assert!(attempts.any(|_| reserve.join(&id(1_001), &later, |member| *member != id(100))));
-        let mut mail = VecDeque::new();
-        members[100].take(&mut mail);
-        assert!(matches!(mail.pop_front(), Some(Mail::Close(_))));
     }
 }

@@ -96,9 +96,22 @@ impl Thresholds {
         ((self.high >> 20) * IN_FLIGHT_PER_MIB).max(IN_FLIGHT_MIN)
     }
 
+    /// Returns a percentage of the available memory, but at least `limits.memory_high`.
+    fn share(self, percent: u64) -> u64 {
+        (self.available / 100 * percent).max(self.high)
+    }
+
+    /// Returns the memory that further connections may take at this `level` and usage.
+    pub(super) fn free_bytes(self, usage: Usage, level: Level) -> u64 {
+        if level >= Level::Exhausted {
+            return 0;
+        }
+        self.share(EXHAUSTED_PERCENT).saturating_sub(usage.charged)
+    }
+
     /// Returns the level that follows `previous` at this usage.
     pub(super) fn level(self, usage: Usage, previous: Level) -> Level {
-        let share = |percent: u64| (self.available / 100 * percent).max(self.high);
+        let share = |percent: u64| self.share(percent);
         let above_high = self.high.saturating_add(self.high / 10);
         let critical = above_high.min(share(HIGH_PERCENT));
         let starts = [
@@ -196,6 +209,17 @@ mod tests {
             &[(9_499, 9_499, Normal), (9_500, 9_500, Exhausted)],
         );
         assert_levels(None, &[(10_000, 10_000, Normal)]);
+    }
+
+    #[test]
+    fn connections_may_take_the_memory_below_the_last_level_unless_that_level_lasts() {
+        let thresholds = Thresholds::new(Some(8_000), Some(10_000));
+        let usage = Usage {
+            used: 8_000,
+            charged: 9_000,
+        };
+        assert_eq!(thresholds.free_bytes(usage, Critical), 200);
+        assert_eq!(thresholds.free_bytes(usage, Exhausted), 0);
     }
 
     #[test]

@@ -1,0 +1,126 @@
+//! Charges each admitted connection for its memory until a sample has measured that memory.
+//!
+//! A connection takes most of its memory only after its CONNECT is committed, when it gets a copy of its
+//! session's subscriptions and messages in flight. Thousands of clients can be admitted in the meantime.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The memory of a connection and its socket, beyond what it had when it sent CONNECT.
+const CONNECTION_BYTES: usize = 8 * 1024;
+/// The memory that a connection needs for each subscription of a resumed session.
+const SUBSCRIPTION_BYTES: usize = 512;
+/// The memory that a connection needs to resend one message, without the payload.
+const RESEND_BYTES: usize = 256;
+
+/// Returns the memory of a connection that resumes this many subscriptions and messages in flight.
+pub(super) fn connection_bytes(subscriptions: usize, in_flight: usize) -> u64 {
+    let bytes = CONNECTION_BYTES
+        .saturating_add(subscriptions.saturating_mul(SUBSCRIPTION_BYTES))
+        .saturating_add(in_flight.saturating_mul(RESEND_BYTES));
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
+
+/// The memory that connections may still take. The totals count bytes since the node started.
+#[derive(Debug)]
+pub(super) struct Headroom {
+    /// The total of all charges.
+    admitted: AtomicU64,
+    /// The total of the charges whose memory has been allocated, or will never be.
+    settled: Arc<AtomicU64>,
+    /// The value that `admitted` may reach, according to the last sample.
+    admitted_max: AtomicU64,
+}
+
+/// The charges that were settled before a sample was taken, and that the sample therefore includes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settled(u64);
+
+/// Memory that a connection has yet to allocate. Drop the charge once the memory is in use.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    bytes: u64,
+    settled: Arc<AtomicU64>,
+}
+
+impl Headroom {
+    /// Creates a headroom that is unlimited until the first sample.
+    pub(super) fn new() -> Self {
+        Self {
+            admitted: AtomicU64::new(0),
+            settled: Arc::default(),
+            admitted_max: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    /// Returns the charges that are settled. Call this before measuring the memory.
+    pub(super) fn settled(&self) -> Settled {
+        Settled(self.settled.load(Ordering::Acquire))
+    }
+
+    /// Records a sample that has found `free_bytes` for further connections.
+    pub(super) fn record_sample(&self, Settled(settled): Settled, free_bytes: u64) {
+        let admitted_max = settled.saturating_add(free_bytes);
+        self.admitted_max.store(admitted_max, Ordering::Relaxed);
+    }
+
+    /// Charges a connection if its memory fits the headroom.
+    pub(super) fn try_charge(&self, bytes: u64) -> Option<Charge> {
+        let admitted_max = self.admitted_max.load(Ordering::Relaxed);
+        let add = |admitted: u64| admitted.checked_add(bytes).filter(|sum| *sum <= admitted_max);
+        self.admitted
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .ok()?;
+        Some(self.charge_of(bytes))
+    }
+
+    /// Charges a connection that is admitted although its memory does not fit.
+    pub(super) fn charge(&self, bytes: u64) -> Charge {
+        self.admitted.fetch_add(bytes, Ordering::Relaxed);
+        self.charge_of(bytes)
+    }
+
+    fn charge_of(&self, bytes: u64) -> Charge {
+        let settled = Arc::clone(&self.settled);
+        Charge { bytes, settled }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.settled.fetch_add(self.bytes, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_charge_lasts_until_a_sample_that_starts_after_it_is_dropped() {
+        let headroom = Headroom::new();
+        headroom.record_sample(headroom.settled(), 100);
+        let charge = headroom.try_charge(100).unwrap();
+        assert!(headroom.try_charge(1).is_none());
+
+        let before_the_drop = headroom.settled();
+        drop(charge);
+        assert!(headroom.try_charge(1).is_none());
+        headroom.record_sample(before_the_drop, 100);
+        assert!(headroom.try_charge(1).is_none());
+
+        headroom.record_sample(headroom.settled(), 30);
+        assert!(headroom.try_charge(31).is_none());
+        assert!(headroom.try_charge(30).is_some());
+    }
+
+    #[test]
+    fn a_connection_beyond_the_headroom_counts_against_later_ones() {
+        let headroom = Headroom::new();
+        headroom.record_sample(headroom.settled(), 0);
+        let _charge = headroom.charge(60);
+        headroom.record_sample(headroom.settled(), 100);
+        assert!(headroom.try_charge(41).is_none());
+        assert!(headroom.try_charge(40).is_some());
+    }
+}
