@@ -13,18 +13,8 @@ use session::{NARROW_WINDOW, Session};
 
 use super::{Machine, SessionRecord};
 
-/// Sessions that acknowledge may take the shard beyond the bound by this fraction of it. That reserve
-/// does not help while the messages from before the bound was set already exceed it.
-const RESERVE_DIVISOR: usize = 4;
 /// Subscription Identifiers of this size take as much memory as a message in flight, and count as one.
 pub(super) const IDENTIFIER_BYTES_PER_MESSAGE: usize = 256;
-
-/// How many messages one session may have in flight, however large its window is.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Allowance {
-    pub(super) ordinary: usize,
-    pub(super) after_acknowledgement: usize,
-}
 
 /// The messages in flight of a shard, and the sessions that wait for more. Derived from the sessions.
 #[derive(Debug, Default)]
@@ -92,14 +82,10 @@ impl InFlight {
         record: &SessionRecord,
         loans: usize,
         bound: Option<usize>,
-    ) -> Allowance {
+    ) -> usize {
         let bound = bound.unwrap_or(usize::MAX);
         let others = self.messages.saturating_sub(record.counted_in_flight);
-        let left_of = |bound: usize| bound.saturating_sub(others).max(narrow_window(loans));
-        Allowance {
-            ordinary: left_of(bound),
-            after_acknowledgement: left_of(bound.saturating_add(bound / RESERVE_DIVISOR)),
-        }
+        bound.saturating_sub(others).max(narrow_window(loans))
     }
 
     /// Records a session if steps must fill its window.

@@ -58,13 +58,6 @@ fn new_queue(paging: &mut Paging, first: u64) -> Box<PagedQueue> {
     })
 }
 
-fn is_acknowledgement(input: &Input) -> bool {
-    matches!(
-        input,
-        Input::Puback { .. } | Input::Pubrec { .. } | Input::Pubcomp { .. }
-    )
-}
-
 fn is_overflow(output: &Output) -> bool {
     let cause = DropCause::QueueFullOldest;
     *output == Output::Dropped { cause }
@@ -184,7 +177,7 @@ impl Machine {
         let Some(record) = self.sessions.get_mut(client_id) else {
             return false;
         };
-        let allowance = self.in_flight.allowance(record, loans, bound);
+        let in_flight_max = self.in_flight.allowance(record, loans, bound);
         let bytes_before = record.queue_bytes();
         let disk_limit = exact_limits.map(|logged| (logged, record.disk_limit(logged)));
         let is_logged = |paging: &&Paging| paging.queue_limits.is_some();
@@ -208,15 +201,12 @@ impl Machine {
             limits,
             is_strict: is_exact,
             lookahead: record.widening.lookahead,
-            in_flight_max: allowance.ordinary,
+            in_flight_max,
             charges_identifiers,
         };
         let before = outputs.len();
         for input in inputs {
             backlog.pops_left = backlog.pops_left.saturating_add(1);
-            if is_acknowledgement(&input) {
-                backlog.in_flight_max = allowance.after_acknowledgement;
-            }
             session.apply_with(now, input, Some(&mut backlog), outputs);
         }
         // The budget may have gone to expired messages, before any was dropped for the new one.

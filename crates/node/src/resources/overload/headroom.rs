@@ -67,7 +67,11 @@ impl Headroom {
     /// Charges a connection if its memory fits the headroom.
     pub(super) fn try_charge(&self, bytes: u64) -> Option<Charge> {
         let admitted_max = self.admitted_max.load(Ordering::Relaxed);
-        let add = |admitted: u64| admitted.checked_add(bytes).filter(|sum| *sum <= admitted_max);
+        let add = |admitted: u64| {
+            admitted
+                .checked_add(bytes)
+                .filter(|sum| *sum <= admitted_max)
+        };
         self.admitted
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()?;

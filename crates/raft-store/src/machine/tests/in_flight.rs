@@ -80,13 +80,13 @@ fn beyond_the_bound_each_session_gets_a_narrow_window_until_others_end() {
 }
 
 #[test]
-fn a_session_that_acknowledges_may_use_the_reserve() {
+fn a_session_that_acknowledges_keeps_its_narrow_window_full() {
     let mut tested = with_backlogs();
-    let [.., c, d] = ["a", "b", "c", "d"].map(|name| resume(&mut tested, name));
+    let [.., c, _] = ["a", "b", "c", "d"].map(|name| resume(&mut tested, name));
     tested.puback("c", c, 1);
-    tested.puback("d", d, 1);
     tested.finish_steps();
-    assert_eq!(in_flight(&tested), [100, 100, BOUND / 4 - NARROW, NARROW]);
+    assert_eq!(in_flight(&tested), [100, 100, NARROW, NARROW]);
+    assert_eq!(tested.machine.backlog_len(&client("c")), 999);
 }
 
 #[test]
