@@ -227,6 +227,7 @@ impl Overload {
 pub(crate) async fn watch_memory(resources: Arc<Resources>) {
     let overload = &resources.overload;
     let mut cgroup_due = Instant::now();
+    let mut was_severe = false;
     loop {
         if Instant::now() >= cgroup_due {
             overload.read_cgroup(&resources.cluster.limits());
@@ -241,6 +242,15 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
             sample = overload.sample();
         }
         overload.update_level(sample);
+        let is_severe = overload.is_shortage_severe();
+        if was_severe
+            && !is_severe
+            && let Some(local) = resources.cluster.dispatch.incarnation()
+        {
+            // Transient workers may borrow more jobs again, which their connections must report.
+            local.registry.announce_to_workers();
+        }
+        was_severe = is_severe;
         if overload.is_memory_low() {
             close_unacknowledging(&resources);
         }

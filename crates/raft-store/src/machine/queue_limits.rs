@@ -62,7 +62,10 @@ impl Machine {
         let Some(paging) = self.paging.as_mut().filter(|_| is_supported) else {
             return Response::Refused(Refusal::Malformed);
         };
-        paging.queue_limits = Some(limits);
+        let before = paging.queue_limits.replace(limits);
+        if before.is_some_and(|it| it.in_flight_max.is_some()) && limits.in_flight_max.is_none() {
+            self.touch_narrowed_borrowers();
+        }
         Response::Done
     }
 

@@ -81,6 +81,23 @@ impl Machine {
         Some(&mut hosted.borrower)
     }
 
+    /// Schedules a report for each borrower to which a narrow window gave no credit. Its client may wait
+    /// for further jobs before it acknowledges any, so nothing else would cause one. O(borrowers).
+    pub(in crate::machine) fn touch_narrowed_borrowers(&mut self) {
+        let mut waiting = Vec::new();
+        for (client_id, hosted) in &self.lending.borrowers {
+            if let Some(record) = self.sessions.get(client_id)
+                && hosted.credit(record, true) == 0
+                && hosted.credit(record, false) > 0
+            {
+                waiting.push(client_id.clone());
+            }
+        }
+        for client_id in &waiting {
+            self.touch(client_id);
+        }
+    }
+
     /// Returns the number of jobs that a session has in flight.
     pub(in crate::machine) fn loan_count(&self, client_id: &ClientId) -> usize {
         let hosted = self.lending.borrowers.get(client_id);

@@ -11,12 +11,20 @@ const WINDOW: u16 = 100;
 const NARROW: usize = NARROW_WINDOW as usize;
 
 pub(super) fn set_bound(in_flight_max: usize) -> Command {
+    set_limits(Some(in_flight_max as u64))
+}
+
+pub(super) fn lift_bound() -> Command {
+    set_limits(None)
+}
+
+fn set_limits(in_flight_max: Option<u64>) -> Command {
     Command::SetQueueLimits(QueueLimits {
         messages_max: u32::MAX,
         bytes_max: u64::MAX,
         overflow: QueueOverflow::Reject,
         disk_share_bytes: None,
-        in_flight_max: Some(in_flight_max as u64),
+        in_flight_max,
     })
 }
 

@@ -44,7 +44,11 @@ fn act(world: &mut World, (kind, worker, how): (u8, usize, usize)) {
         100..110 if world.machine(0).awaited().next().is_none() => world.publish_own(worker),
         99 | 110 => drop(world.apply(shard, &Command::RaiseVersion { version: 9 })),
         111 if world.machine(0).awaited().next().is_none() => {
-            drop(world.apply(shard, &in_flight::set_bound(how % 20)));
+            let command = match how % 30 {
+                bound @ ..20 => in_flight::set_bound(bound),
+                _ => in_flight::lift_bound(),
+            };
+            drop(world.apply(shard, &command));
         }
         _ => world.bury(),
     }

@@ -479,3 +479,16 @@ fn under_the_bound_on_messages_in_flight_jobs_and_own_messages_each_have_a_narro
     world.drain();
     world.check_fates();
 }
+
+#[test]
+fn a_worker_that_has_acknowledged_nothing_gets_its_whole_window_when_the_bound_is_lifted() {
+    let mut world = started();
+    world.apply(0, &Command::RaiseVersion { version: 9 });
+    world.apply(0, &in_flight::set_bound(0));
+    join(&mut world, 0, 100);
+    publish(&mut world, 30);
+    assert_eq!(world.workers[0].unacknowledged.len(), 10);
+    world.apply(0, &in_flight::lift_bound());
+    world.run_leaders();
+    assert_eq!(world.workers[0].unacknowledged.len(), 30);
+}
