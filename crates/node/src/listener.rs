@@ -22,6 +22,7 @@ use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::{count, refusals};
 use crate::open_files::ClientFiles;
+use crate::resources::overload::HandshakePermit;
 use crate::transport::{Accepted, Gate, Origin, Refusal};
 
 /// The delay after `accept` fails, for example because the host is out of file descriptors.
@@ -91,6 +92,11 @@ impl Listener {
                 count::connection_rejected(&name, RejectCause::OpenFiles);
                 continue;
             };
+            // A socket that waited in the kernel instead could deliver a stale CONNECT as a new one.
+            let Some(permit) = broker.resources.admit_handshake() else {
+                count::connection_rejected(&name, RejectCause::MemoryHigh);
+                continue;
+            };
             let (broker, gate) = (Arc::clone(&broker), Arc::clone(&gate));
             let origin = Origin {
                 address: address.unwrap_or(UNIX_CLIENT),
@@ -104,7 +110,7 @@ impl Listener {
                 is_bridge: false,
             };
             connections.spawn(async move {
-                serve(broker, &gate, stream, origin).await;
+                serve(broker, &gate, stream, origin, permit).await;
                 drop((slot, file));
             });
         }
@@ -156,9 +162,16 @@ pub(crate) async fn listen(
 }
 
 /// Serves one client until its connection closes.
-async fn serve(broker: Arc<Broker>, gate: &Gate, socket: Accepted, origin: Origin) {
+async fn serve(
+    broker: Arc<Broker>,
+    gate: &Gate,
+    socket: Accepted,
+    origin: Origin,
+    permit: HandshakePermit,
+) {
     // Boxed, so that the state of the login is freed instead of living as long as the connection.
     let connection = Box::pin(open(broker, gate, socket, origin)).await;
+    drop(permit);
     if let Some(connection) = connection {
         connection.serve().await;
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use codec::{ClientId, Message, Qos, TopicFilter};
 use raft_store::Machine;
 
-use super::headroom::{Charge, connection_bytes};
+use super::headroom::{Charge, HandshakePermit, connection_bytes};
 use super::level::Level;
 use crate::access::refused::Refused;
 use crate::base::proto::MemoryShortage;
@@ -175,6 +175,15 @@ impl Resources {
             return Err(Resource::Disk.reject_connect(Request::Session));
         }
         Ok(())
+    }
+
+    /// Charges a socket that was just accepted. Returns `None` if the node has no memory for it.
+    pub(crate) fn admit_handshake(&self) -> Option<HandshakePermit> {
+        let permit = self.overload.headroom.begin_handshake();
+        if permit.is_none() {
+            Resource::Memory.count_rejection(Request::Connection);
+        }
+        permit
     }
 
     /// Charges an authenticated client for the memory of its connection. If the node has too little,

@@ -1,12 +1,19 @@
-//! Charges each admitted connection for its memory until a sample has measured that memory.
+//! Charges each new connection for its memory until a sample has measured that memory.
 //!
-//! A connection takes most of its memory only after its CONNECT is committed, when it gets a copy of its
-//! session's subscriptions and messages in flight. Thousands of clients can be admitted in the meantime.
+//! A connection is charged twice: for its handshake when its socket is accepted, and for its session when
+//! its CONNECT is admitted. It gets a copy of the session's subscriptions and messages in flight only
+//! after the CONNECT is committed, and thousands of other clients can be admitted in the meantime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The memory of a connection and its socket, beyond what it had when it sent CONNECT.
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The memory of a socket and its task until the client is accepted, or rejected and gone.
+const HANDSHAKE_BYTES: u64 = 16 * 1024;
+/// The handshakes that may proceed without headroom. Only its CONNECT shows whether a client can free memory.
+const SPARE_HANDSHAKES: usize = 256;
+/// The memory of an open connection and its socket.
 const CONNECTION_BYTES: usize = 8 * 1024;
 /// The memory that a connection needs for each subscription of a resumed session.
 const SUBSCRIPTION_BYTES: usize = 512;
@@ -30,6 +37,7 @@ pub(super) struct Headroom {
     settled: Arc<AtomicU64>,
     /// The value that `admitted` may reach, according to the last sample.
     admitted_max: AtomicU64,
+    spare_handshakes: Arc<Semaphore>,
 }
 
 /// The charges that were settled before a sample was taken, and that the sample therefore includes.
@@ -43,6 +51,13 @@ pub(crate) struct Charge {
     settled: Arc<AtomicU64>,
 }
 
+/// Allows a handshake. Drop the permit when the handshake has ended.
+#[derive(Debug)]
+pub(crate) struct HandshakePermit {
+    _charge: Charge,
+    _spare: Option<OwnedSemaphorePermit>,
+}
+
 impl Headroom {
     /// Creates a headroom that is unlimited until the first sample.
     pub(super) fn new() -> Self {
@@ -50,6 +65,7 @@ impl Headroom {
             admitted: AtomicU64::new(0),
             settled: Arc::default(),
             admitted_max: AtomicU64::new(u64::MAX),
+            spare_handshakes: Arc::new(Semaphore::new(SPARE_HANDSHAKES)),
         }
     }
 
@@ -62,6 +78,23 @@ impl Headroom {
     pub(super) fn record_sample(&self, Settled(settled): Settled, free_bytes: u64) {
         let admitted_max = settled.saturating_add(free_bytes);
         self.admitted_max.store(admitted_max, Ordering::Relaxed);
+    }
+
+    /// Charges a socket that was just accepted. Returns `None` if the socket must be closed.
+    pub(super) fn begin_handshake(&self) -> Option<HandshakePermit> {
+        if let Some(charge) = self.try_charge(HANDSHAKE_BYTES) {
+            return Some(HandshakePermit {
+                _charge: charge,
+                _spare: None,
+            });
+        }
+        let spare = Arc::clone(&self.spare_handshakes)
+            .try_acquire_owned()
+            .ok()?;
+        Some(HandshakePermit {
+            _charge: self.charge(HANDSHAKE_BYTES),
+            _spare: Some(spare),
+        })
     }
 
     /// Charges a connection if its memory fits the headroom.
@@ -116,6 +149,16 @@ mod tests {
         headroom.record_sample(headroom.settled(), 30);
         assert!(headroom.try_charge(31).is_none());
         assert!(headroom.try_charge(30).is_some());
+    }
+
+    #[test]
+    fn a_few_handshakes_proceed_beyond_the_headroom() {
+        let headroom = Headroom::new();
+        headroom.record_sample(headroom.settled(), 10 * HANDSHAKE_BYTES);
+        let mut permits = Vec::from_iter(std::iter::from_fn(|| headroom.begin_handshake()));
+        assert_eq!(permits.len(), 10 + SPARE_HANDSHAKES);
+        permits.pop();
+        assert!(headroom.begin_handshake().is_some());
     }
 
     #[test]
