@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
 use rocksdb::{
     BottommostLevelCompaction, CompactOptions, DB, DBCompressionType, Direction, FlushOptions,
     IteratorMode, Options, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
@@ -42,6 +43,9 @@ pub struct StateDb {
     /// About the free disk space that one compaction needs. RocksDB exceeds it for level 0.
     pub(crate) compaction_bytes: u64,
     pub(crate) damage: Damage,
+    /// Lets one shard at a time build its batch, so that the memory of batches does not grow with the
+    /// number of shards.
+    saving: Mutex<()>,
 }
 
 impl StateDb {
@@ -59,6 +63,7 @@ impl StateDb {
             path: path.to_owned(),
             cache_bytes_per_shard: 0,
             compaction_bytes: 0,
+            saving: Mutex::default(),
         }))
     }
 
@@ -79,6 +84,7 @@ impl StateDb {
             path,
             cache_bytes_per_shard,
             compaction_bytes,
+            saving: Mutex::default(),
         })
     }
 
@@ -204,6 +210,7 @@ impl StateDb {
         state: &AppliedState,
         changes: Changes,
     ) -> Result<(), rocksdb::Error> {
+        let _saving = self.saving.lock();
         let mut batch = self.batch_of(shard, state.slot, state.format, changes)?;
         batch.put(state_key(shard, APPLIED, &[]), encode_applied(state));
         self.write(batch)
