@@ -17,12 +17,15 @@ mod tls;
 pub(crate) mod trust;
 mod websocket;
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use ipnet::IpNet;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
@@ -53,9 +56,8 @@ const DISCARD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// while the client is still writing resets it, and the client may then lose the last response.
 pub(crate) async fn discard(reader: &mut (impl AsyncRead + Unpin)) {
     let discard = async {
-        let mut scratch = vec![0; 4096];
         let mut left = DISCARD_BYTES_MAX;
-        while let Ok(bytes @ 1..) = reader.read(&mut scratch).await
+        while let Ok(bytes @ 1..) = skip(reader).await
             && bytes < left
         {
             left = left.saturating_sub(bytes);
@@ -63,6 +65,18 @@ pub(crate) async fn discard(reader: &mut (impl AsyncRead + Unpin)) {
     };
     // A client that is still writing after the timeout gets a reset.
     drop(timeout(DISCARD_TIMEOUT, discard).await);
+}
+
+/// Discards the next bytes that arrive, and returns their number. Holds no buffer while it waits, because
+/// thousands of clients can be rejected together.
+async fn skip(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
+    poll_fn(|context| {
+        let mut bytes = [0; 4096];
+        let mut arrived = ReadBuf::new(&mut bytes);
+        ready!(Pin::new(&mut *reader).poll_read(context, &mut arrived))?;
+        Poll::Ready(Ok(arrived.filled().len()))
+    })
+    .await
 }
 
 /// A socket that a listener has just accepted.

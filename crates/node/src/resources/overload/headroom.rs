@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The memory of a socket and its task until the client is accepted, or rejected and gone.
-const HANDSHAKE_BYTES: u64 = 16 * 1024;
+/// The charge for a socket until its client is accepted, or is rejected and gone. It covers the kernel's
+/// memory, which no sample sees meanwhile, and the start of the socket's task.
+const HANDSHAKE_BYTES: u64 = 8 * 1024;
 /// The handshakes that may proceed without headroom. Only its CONNECT shows whether a client can free memory.
 const SPARE_HANDSHAKES: usize = 256;
 /// The memory of an open connection and its socket.
