@@ -2,6 +2,7 @@
 //! that it acknowledged, and recovers without an operator (G9).
 
 mod clients;
+mod connecting;
 mod groups;
 
 use std::net::SocketAddr;
