@@ -54,6 +54,15 @@ impl Bulk {
         address: SocketAddr,
         options: &ConnectOptions,
     ) -> Result<(Self, bool), ReasonCode> {
+        let response = Self::attempt(address, options).await;
+        response.unwrap_or_else(|| panic!("{}: closed instead of CONNACK", options.client_id))
+    }
+
+    /// Like [`Self::try_connect`], but returns `None` if the node closes the connection without CONNACK.
+    pub(crate) async fn attempt(
+        address: SocketAddr,
+        options: &ConnectOptions,
+    ) -> Option<Result<(Self, bool), ReasonCode>> {
         let stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let (reader, writer) = stream.into_split();
@@ -66,10 +75,10 @@ impl Bulk {
         };
         bulk.send(&Packet::Connect(Box::new(options.packet())))
             .await;
-        match bulk.recv().await {
-            Some(Packet::Connack(connack)) => match connack.reason_code {
-                ReasonCode::Success => Ok((bulk, connack.session_present)),
-                code => Err(code),
+        match bulk.recv().await? {
+            Packet::Connack(connack) => match connack.reason_code {
+                ReasonCode::Success => Some(Ok((bulk, connack.session_present))),
+                code => Some(Err(code)),
             },
             other => panic!("{}: {other:?} instead of CONNACK", options.client_id),
         }

@@ -36,7 +36,7 @@ fn session(number: usize) -> ConnectOptions {
 
 /// Returns `None` if the node has no memory for the connection.
 async fn try_resume(node: SocketAddr, options: ConnectOptions) -> Option<Bulk> {
-    match Bulk::try_connect(node, &options).await {
+    match Bulk::attempt(node, &options).await? {
         Ok((client, true)) => Some(client),
         Err(ReasonCode::ServerBusy) => None,
         Ok((_, false)) => panic!("{} is lost", options.client_id),
