@@ -1,4 +1,4 @@
-//! PURE. The bound on the messages that all sessions of a shard have in flight (decision 0064).
+//! PURE. The bound on the messages that all sessions of a shard have in flight (decision 0074).
 //!
 //! Queues are on disk, but a message in flight is in the memory of every node. Once the sessions
 //! together have reached [`QueueLimits::in_flight_max`](crate::QueueLimits), the bound is *reached*:
