@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos};
-use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, wait_until};
 
 use crate::harness::bulk::Bulk;
 use crate::harness::operator::gauge;
-use crate::harness::scene::{options, publisher};
+use crate::harness::scene::{options, payloads, publish_all, publisher};
+use crate::mqtt::shared::member;
 
 const SUBSCRIBERS: usize = 1_500;
 const WINDOW: u16 = 1_000;
@@ -105,4 +106,53 @@ async fn transient_subscribers_that_do_not_acknowledge_are_closed_when_memory_is
     .await;
     let peak = cluster.peak_resident_bytes(1);
     assert!(peak < PEAK_BYTES_MAX, "{peak} bytes");
+}
+
+/// Reloads the node with a `memory_high` that it has far exceeded, or with one that it is far below.
+async fn set_shortage(cluster: &mut Cluster, is_short: bool) {
+    let (old, new) = match is_short {
+        true => ("\"256MiB\"", "\"1MiB\""),
+        false => ("\"1MiB\"", "\"256MiB\""),
+    };
+    cluster.configure(1, |text| text.replacen(old, new, 1));
+    cluster.hang_up(1);
+    wait_until("the limit applies", IN_TIME, async || {
+        let state = cluster.metric(1, "holdfast_overload_state", ("resource", "memory"));
+        (state.await > 0.5) == is_short
+    })
+    .await;
+}
+
+/// Receives `count` jobs without acknowledging them, and returns their packet IDs.
+async fn hold(worker: &mut Client, count: usize) -> Vec<u16> {
+    let mut ids = Vec::new();
+    for _ in 0..count {
+        ids.push(worker.expect_publish().await.id);
+    }
+    ids
+}
+
+#[tokio::test]
+async fn a_transient_worker_holds_ten_jobs_until_a_severe_shortage_ends() {
+    let name = "a_transient_worker_holds_ten_jobs_until_a_severe_shortage_ends";
+    let mut cluster = start(name).await;
+    let options = ConnectOptions {
+        receive_maximum: Some(30),
+        ..ConnectOptions::transient("worker", ProtocolVersion::V5)
+    };
+    let mut worker = member(&cluster, 1, &options, "jobs").await;
+    let mut sender = publisher(&cluster, 1, "sender", ProtocolVersion::V5).await;
+    let jobs = payloads("job", 0..100);
+    publish_all(&mut sender, Qos::AtLeastOnce, "jobs", &jobs).await;
+    let held = hold(&mut worker, 30).await;
+
+    set_shortage(&mut cluster, true).await;
+    for id in held {
+        worker.puback(id).await;
+    }
+    hold(&mut worker, 10).await;
+    assert_eq!(worker.ping_barrier().await, []);
+
+    set_shortage(&mut cluster, false).await;
+    hold(&mut worker, 20).await;
 }

@@ -70,6 +70,8 @@ pub(crate) struct Overload {
     level: AtomicU8,
     /// Whether memory allows clients to restore the subscriptions that Clean Start discarded.
     admits_restoring: AtomicBool,
+    /// Whether a shortage has been severe since the workers were last told that one had ended.
+    was_severe: AtomicBool,
     /// The data in socket buffers that the cgroup is charged for.
     socket_buffer_bytes: AtomicU64,
     headroom: Headroom,
@@ -91,6 +93,7 @@ impl Overload {
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
             admits_restoring: AtomicBool::new(true),
+            was_severe: AtomicBool::new(false),
             socket_buffer_bytes: AtomicU64::new(0),
             headroom: Headroom::new(),
             reserve: Reserve::default(),
@@ -194,6 +197,9 @@ impl Overload {
         self.admits_restoring
             .store(level.admits_restoring(used), Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
+        if level >= Level::Critical {
+            self.was_severe.store(true, Ordering::Relaxed);
+        }
         count::overload(Resource::Memory.label(), level >= Level::High);
         let high = thresholds.high;
         match level {
@@ -227,7 +233,6 @@ impl Overload {
 pub(crate) async fn watch_memory(resources: Arc<Resources>) {
     let overload = &resources.overload;
     let mut cgroup_due = Instant::now();
-    let mut was_severe = false;
     loop {
         if Instant::now() >= cgroup_due {
             overload.read_cgroup(&resources.cluster.limits());
@@ -242,15 +247,13 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
             sample = overload.sample();
         }
         overload.update_level(sample);
-        let is_severe = overload.is_shortage_severe();
-        if was_severe
-            && !is_severe
+        if !overload.is_shortage_severe()
+            && overload.was_severe.swap(false, Ordering::Relaxed)
             && let Some(local) = resources.cluster.dispatch.incarnation()
         {
             // Transient workers may borrow more jobs again, which their connections must report.
             local.registry.announce_to_workers();
         }
-        was_severe = is_severe;
         if overload.is_memory_low() {
             close_unacknowledging(&resources);
         }

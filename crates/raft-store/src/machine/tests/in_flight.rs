@@ -136,13 +136,9 @@ fn new_messages_for_connected_sessions_are_queued_beyond_the_bound() {
     );
 }
 
-#[test]
-fn subscription_identifiers_count_toward_the_bound() {
-    let mut tested = Tested::paged(64, 50);
-    tested.answer(&Command::RaiseVersion { version: 9 });
-    tested.answer(&set_bound(BOUND));
-    let epoch = resume(&mut tested, "a");
-    // Each of these 512 filters matches, so a delivery counts as nine messages.
+/// Subscribes the session `a` so that a message on the returned topic counts as nine messages.
+fn subscribe_with_identifiers(tested: &mut Tested, epoch: Epoch) -> String {
+    // Each of these 512 filters matches.
     let filters = (0..512).map(|number: u32| {
         let levels = Vec::from_iter((0..9).map(|bit| ["t", "+"][(number >> bit & 1) as usize]));
         let subscription = Subscription {
@@ -157,12 +153,47 @@ fn subscription_identifiers_count_toward_the_bound() {
         filters: filters.collect(),
         reads_retained: false,
     }));
+    ["t"; 9].join("/")
+}
+
+#[test]
+fn subscription_identifiers_count_toward_the_bound() {
+    let mut tested = Tested::paged(64, 50);
+    tested.answer(&Command::RaiseVersion { version: 9 });
+    tested.answer(&set_bound(BOUND));
+    let epoch = resume(&mut tested, "a");
+    let topic = subscribe_with_identifiers(&mut tested, epoch);
     for _ in 0..BOUND.div_ceil(9) {
         assert!(!tested.machine.is_in_flight_max_reached());
-        tested.publish(message(&["t"; 9].join("/"), "x", Qos::AtLeastOnce), None);
+        tested.publish(message(&topic, "x", Qos::AtLeastOnce), None);
         tested.finish_steps();
     }
     assert!(tested.machine.is_in_flight_max_reached());
     tested.restart();
     assert!(tested.machine.is_in_flight_max_reached());
+}
+
+#[test]
+fn subscription_identifiers_count_toward_the_work_of_an_entry() {
+    const ENTRY_WORK: u32 = 45;
+    let mut tested = Tested::paged(64, ENTRY_WORK);
+    tested.answer(&Command::RaiseVersion { version: 9 });
+    let epoch = resume(&mut tested, "a");
+    let topic = subscribe_with_identifiers(&mut tested, epoch);
+    tested.disconnect("a", epoch, Ending::Normal);
+    for _ in 0..WINDOW {
+        tested.publish(message(&topic, "x", Qos::AtLeastOnce), None);
+    }
+    tested.finish_steps();
+
+    tested.connect_with(|connect| {
+        connect.client_id = client("a");
+        connect.receive_maximum = WINDOW;
+    });
+    let before = in_flight(&tested)[0];
+    tested.apply(&Command::Step);
+    let moved = in_flight(&tested)[0] - before;
+    assert!((1..=ENTRY_WORK as usize / 9).contains(&moved), "{moved}");
+    tested.finish_steps();
+    assert_eq!(in_flight(&tested)[0], usize::from(WINDOW));
 }
