@@ -114,7 +114,8 @@ async fn set_shortage(cluster: &mut Cluster, is_short: bool) {
         true => ("\"256MiB\"", "\"1MiB\""),
         false => ("\"1MiB\"", "\"256MiB\""),
     };
-    cluster.configure(1, |text| text.replacen(old, new, 1));
+    let text = std::fs::read_to_string(cluster.configuration(1)).unwrap();
+    std::fs::write(cluster.configuration(1), text.replacen(old, new, 1)).unwrap();
     cluster.hang_up(1);
     wait_until("the limit applies", IN_TIME, async || {
         let state = cluster.metric(1, "holdfast_overload_state", ("resource", "memory"));
