@@ -1,5 +1,6 @@
 //! A wrong ACL rule can be previewed, and undoing it restores subscriptions and backlogs.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -309,6 +310,63 @@ async fn a_shared_subscription_is_suspended_and_resumed_across_a_failover() {
     assert_eq!(unsuback.reason_codes, [ReasonCode::Success]);
     wait_subscription(&cluster, SUSPENDED, false).await;
     wait_subscription(&cluster, SHARED, false).await;
+}
+
+#[tokio::test]
+async fn the_jobs_of_an_offline_worker_survive_a_wrong_rule_and_a_restart() {
+    const SUSPENDED: &str = "$SYS/suspended/$share/g/a/#";
+    let name = "the_jobs_of_an_offline_worker_survive_a_wrong_rule_and_a_restart";
+    let mut cluster = cluster(name, 1, "anonymous = true\n".to_owned()).await;
+    let options = ConnectOptions::persistent("worker", V5);
+    leave_session(&cluster, &options, "$share/g/a/#").await;
+    publish(&mut publisher(&cluster).await, "a/1", 0..50).await;
+    store_rules(cluster.admin(1), &only_the_publisher()).await;
+    cluster.terminate_and_wait(1).await;
+    cluster.restart_all().await;
+
+    // The worker is lent a window of jobs before its subscription is suspended.
+    let mut worker = connected(&cluster, 1, &options).await;
+    wait_subscription(&cluster, SUSPENDED, true).await;
+    store_rules(cluster.admin(1), &[]).await;
+    let mut jobs = BTreeSet::new();
+    while jobs.len() < 50 {
+        assert!(jobs.insert(worker.take_message().await.payload));
+    }
+}
+
+#[tokio::test]
+async fn a_withheld_backlog_holds_no_copy_of_its_long_topics() {
+    const SESSIONS: u16 = 20;
+    const MESSAGES: u16 = 500;
+    let name = "a_withheld_backlog_holds_no_copy_of_its_long_topics";
+    let cluster = cluster(name, 1, "anonymous = true\n".to_owned()).await;
+    let session = |number| ConnectOptions::persistent(format!("device-{number}"), V5);
+    for number in 0..SESSIONS {
+        leave_session(&cluster, &session(number), "a/#").await;
+    }
+    let start = format!("a/x{}", "é".repeat(15_000));
+    let topic = format!("{start}/secret");
+    publish(&mut publisher(&cluster).await, &topic, 0..MESSAGES).await;
+    let denying = |filter| [rule("all", "deny", filter), rule("all", "allow", "#")];
+    store_rules(cluster.admin(1), &denying("a/#")).await;
+
+    let mut devices = Vec::new();
+    for number in 0..SESSIONS {
+        devices.push(connected(&cluster, 1, &session(number)).await);
+    }
+    let withheld = f64::from(SESSIONS * MESSAGES);
+    wait_withheld(&cluster, 1, withheld).await;
+    let peak = cluster.peak_resident_bytes(1);
+    assert!(peak < 250 << 20, "{peak} bytes");
+
+    // This rule applies only beyond the part of the topic that a connection keeps.
+    store_rules(cluster.admin(1), &denying("a/+/secret")).await;
+    wait_withheld(&cluster, 1, 2.0 * withheld).await;
+    let mut device = devices.pop().unwrap();
+    assert_eq!(device.ping_barrier().await, []);
+    drop(devices);
+    store_rules(cluster.admin(1), &[]).await;
+    expect(&mut device, &topic, 0..MESSAGES).await;
 }
 
 #[tokio::test]

@@ -288,9 +288,14 @@ impl Connection {
             if let Some(Output::Send { delivery, .. }) = outputs.first_mut() {
                 delivery.body = Body::Here(message);
             }
-        } else if self.client.may_receive(&message.message.topic)
-            && self.fits_client(&delivery, &message)
-        {
+        } else if !self.client.may_receive(&message.message.topic) {
+            self.membership.get_or_insert_default().has_declined = true;
+            let keep = self
+                .client
+                .earlier_rights()
+                .grace_left(&message.message.topic);
+            outcome = Outcome::Declined { keep };
+        } else if self.fits_client(&delivery, &message) {
             delivery.body = Body::Here(message);
             self.inform_sender(at_most_once(delivery));
         } else {

@@ -38,6 +38,8 @@ impl Connection {
 
     fn apply_policy(&mut self, policy: Arc<AccessPolicy>) -> Result<(), End> {
         let client = &mut self.client;
+        // The earlier rights would keep ACLs in memory that the history has discarded.
+        client.earlier_rights = None;
         let client_id = client.client_id.as_str();
         let previous = std::mem::replace(&mut client.policy, policy);
         let (policy, tls) = (&client.policy, &self.broker.authentication.tls);
@@ -72,7 +74,6 @@ impl Connection {
 
     /// Makes the sender apply the client's current rights to its backlog.
     pub(super) fn report_rights(&mut self) {
-        self.client.earlier_rights = None;
         let policy = &self.client.policy;
         let may_withhold =
             self.client.rights.are_limited() && policy.history.has_changed_within(policy.grace);

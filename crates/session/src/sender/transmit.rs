@@ -162,8 +162,8 @@ impl Sender {
             Disposition::Send
         };
         match disposition {
-            Disposition::Dropped(loss) => self.discard(&next, topic, Some(loss), context),
-            Disposition::Duplicate => self.discard(&next, topic, None, context),
+            Disposition::Dropped(loss) => self.discard(&next, key(topic), Some(loss), context),
+            Disposition::Duplicate => self.discard(&next, key(topic), None, context),
             Disposition::Early => self.postpone(next, topic, &disposition, context),
             Disposition::Send if self.follows_postponed(&next, &message, context) => {
                 self.postpone(next, topic, &disposition, context);
@@ -191,7 +191,7 @@ impl Sender {
 
     /// Returns a denied message to its group, which keeps it for as long as it would be withheld.
     fn decline(&mut self, assigned: &Assigned, topic: &TopicName, context: &mut Context<'_>) {
-        let terms = context.facts.withholding(topic).filter(|it| !it.is_assumed);
+        let terms = context.facts.withholding(topic);
         let keep_s = terms.map_or(0, |it| it.until.since(context.now).as_secs());
         let decline = Acknowledgement::Decline {
             packet_id: assigned.packet_id,
@@ -213,7 +213,8 @@ impl Sender {
             if !is_expired(&assigned) {
                 self.queue.push_back(assigned);
             } else if let Some(it) = context.facts.message(&assigned.delivery.body) {
-                self.discard(&assigned, &it.message.topic, Some(Loss::Expired), context);
+                let topic_key = key(&it.message.topic);
+                self.discard(&assigned, topic_key, Some(Loss::Expired), context);
             } else if context.facts.has_read_error() {
                 self.queue.push_back(assigned);
             }
@@ -228,11 +229,11 @@ impl Sender {
         }
     }
 
-    /// Completes a delivery without sending it.
+    /// Completes a delivery without sending it. `topic_key` is the [`key`] of its topic.
     pub(super) fn discard(
         &mut self,
         assigned: &Assigned,
-        topic: &TopicName,
+        topic_key: u64,
         loss: Option<Loss>,
         context: &mut Context<'_>,
     ) {
@@ -251,7 +252,7 @@ impl Sender {
             };
             self.dropped.push_back(PendingDrop {
                 proof,
-                topic: key(topic),
+                topic: topic_key,
             });
         }
     }

@@ -15,11 +15,14 @@ use std::time::Duration;
 
 use codec::{PacketId, Timestamp, TopicName};
 
+use super::order::key;
 use super::{Assigned, Context, Event, Loss, Output, Sender, Withholding};
 
 /// How often the session's queue is checked for new messages, which do not wake a blocked
 /// connection.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The most that a withheld message keeps of its topic, which is about as much as its other memory.
+const TOPIC_BYTES_MAX: usize = 256;
 
 /// The state of a connection whose backlog may be withheld.
 #[derive(Debug, Default)]
@@ -38,8 +41,31 @@ pub(super) struct Withheld {
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) assigned: Assigned,
-    topic: TopicName,
+    topic: KeptTopic,
     terms: Withholding,
+}
+
+/// What a withheld message keeps of its topic. The shard has the whole topic.
+#[derive(Debug)]
+struct KeptTopic {
+    /// The topic, or its start if it is longer than [`TOPIC_BYTES_MAX`].
+    start: TopicName,
+    is_whole: bool,
+    /// The [`key`] of the whole topic.
+    key: u64,
+}
+
+impl KeptTopic {
+    fn of(topic: &TopicName) -> Self {
+        let text = topic.as_str();
+        let (start, rest) = text.split_at(text.floor_char_boundary(TOPIC_BYTES_MAX));
+        Self {
+            // The start of a valid topic name is valid.
+            start: TopicName::try_from(start).unwrap_or_else(|_| topic.detached()),
+            is_whole: rest.is_empty(),
+            key: key(topic),
+        }
+    }
 }
 
 /// The search of the session's queue for a message that must not wait.
@@ -98,8 +124,9 @@ impl Withheld {
 }
 
 impl Sender {
-    /// Restores the messages that are allowed again. If the change `may_withhold`, everything that
-    /// the session has now is its backlog.
+    /// Restores the messages that are allowed again. Those with long topics are restored in any case,
+    /// and checked when their turn comes. If the change `may_withhold`, everything that the session has
+    /// now is its backlog.
     pub(super) fn on_rights_changed(&mut self, may_withhold: bool, context: &mut Context<'_>) {
         if may_withhold && self.is_hosted {
             self.withheld.get_or_insert_default().backlog_end =
@@ -109,11 +136,13 @@ impl Sender {
             return;
         };
         withheld.search = Search::default();
-        let allowed = withheld.take(|it| context.facts.may_receive(&it.topic), usize::MAX);
+        let may_be_allowed =
+            |it: &Message| !it.topic.is_whole || context.facts.may_receive(&it.topic.start);
+        let restored = withheld.take(may_be_allowed, usize::MAX);
         context
             .out
-            .extend(allowed.iter().map(|_| Output::Noted(Event::Restored)));
-        self.requeue(allowed.into_iter().map(|it| it.assigned));
+            .extend(restored.iter().map(|_| Output::Noted(Event::Restored)));
+        self.requeue(restored.into_iter().map(|it| it.assigned));
     }
 
     /// Withholds or drops a delivery that the client may not receive.
@@ -125,18 +154,18 @@ impl Sender {
     ) {
         let position = assigned.position;
         let extra_window = usize::from(self.widening.extra_window);
-        let topic = topic.detached();
+        let kept = KeptTopic::of(topic);
         let withheld = match &mut self.withheld {
             Some(withheld) if position < withheld.backlog_end => withheld,
-            Some(_) | None => return self.drop_denied(&assigned, &topic, context),
+            Some(_) | None => return self.drop_denied(&assigned, kept, context),
         };
-        let Some(terms) = context.facts.withholding(&topic) else {
-            return self.drop_denied(&assigned, &topic, context);
+        let Some(terms) = context.facts.withholding(topic) else {
+            return self.drop_denied(&assigned, kept, context);
         };
         let blocks_later_message =
             position < withheld.search.found && withheld.len() >= extra_window;
         if terms.is_assumed && blocks_later_message {
-            return self.drop_denied(&assigned, &topic, context);
+            return self.drop_denied(&assigned, kept, context);
         }
         let is_first = withheld.messages.is_empty();
         context
@@ -149,14 +178,15 @@ impl Sender {
             assigned.packet_id,
             Message {
                 assigned,
-                topic,
+                topic: kept,
                 terms,
             },
         );
     }
 
-    fn drop_denied(&mut self, assigned: &Assigned, topic: &TopicName, context: &mut Context<'_>) {
-        self.discard(assigned, topic, Some(Loss::Denied(topic.clone())), context);
+    fn drop_denied(&mut self, assigned: &Assigned, topic: KeptTopic, context: &mut Context<'_>) {
+        let loss = Loss::Denied(topic.start);
+        self.discard(assigned, topic.key, Some(loss), context);
     }
 
     /// Drops the messages whose grace period has ended.
@@ -166,7 +196,7 @@ impl Sender {
             .as_mut()
             .and_then(|it| it.take_overdue(context.now))
         {
-            self.drop_denied(&message.assigned, &message.topic, context);
+            self.drop_denied(&message.assigned, message.topic, context);
         }
     }
 
@@ -203,7 +233,7 @@ impl Sender {
         search.found = position;
         search.resume_at = None;
         for message in withheld.take(|it| it.terms.is_assumed, self.window.into()) {
-            self.drop_denied(&message.assigned, &message.topic, context);
+            self.drop_denied(&message.assigned, message.topic, context);
         }
     }
 }

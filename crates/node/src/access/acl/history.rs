@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use super::placeholders::Names;
 use super::{Acl, Rights, Subject};
 
-/// The memory for earlier ACLs, beyond which the oldest become unknown. Their size also determines
+/// The memory for earlier ACLs, beyond which the oldest are forgotten. Their size also determines
 /// how long it takes to compile the earlier rights of a client.
 const EARLIER_BYTES_MAX: usize = 32 << 20;
 /// Each ACL counts as at least this share of that memory, because a check of earlier rights reads each.
 const EARLIER_MAX: usize = 64;
-/// The lists that the earlier rights of one connection may hold, beyond which older rights become
-/// unknown. They take about as much memory as the connection itself.
+/// The lists that the earlier rights of one connection may hold, beyond which older rights are
+/// forgotten. They take about as much memory as the connection itself.
 const EARLIER_LISTS_MAX: usize = 256;
 /// The memory of a rule, a filter and a level in addition to their text, including their indexes.
 const RULE_BYTES: usize = 256;
@@ -29,9 +29,11 @@ const LEVEL_BYTES: usize = 48;
 pub(crate) struct AclHistory {
     /// Replaced ACLs, oldest first.
     earlier: VecDeque<Replaced>,
-    /// The last change before which any client may have had any right: the start of the process, a
-    /// change of groups, or one that no longer fits into `earlier`.
+    /// The last change before which any client may have had any right: the start of the process, or a
+    /// change of groups.
     unknown_before: Instant,
+    /// The last change that no longer fits into `earlier`.
+    forgotten: Option<Instant>,
 }
 
 /// An ACL that is no longer in effect.
@@ -63,14 +65,16 @@ impl Replaced {
 pub(crate) struct EarlierRights {
     /// Each entry applies until its deadline. Sorted by deadline, latest first.
     rights: Vec<(Instant, Rights)>,
-    /// The end of the grace period of the last change that the history does not describe.
+    /// The end of the grace period of the last start of the process or change of groups.
     unknown_until: Instant,
+    /// The end of the grace period of the last change that is older than `rights`.
+    forgotten_until: Option<Instant>,
 }
 
 /// Why a denied message is withheld, and until when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Withholding {
-    /// A recent ACL allowed the message.
+    /// A recent ACL allowed the message, or has been forgotten and may have allowed it.
     Allowed { until: Instant },
     /// The client's recent rights are unknown. Usually they have not changed.
     Unknown { until: Instant },
@@ -82,6 +86,7 @@ impl AclHistory {
         Self {
             earlier: VecDeque::new(),
             unknown_before: Instant::now(),
+            forgotten: None,
         }
     }
 
@@ -92,7 +97,7 @@ impl AclHistory {
         while self.earlier.iter().map(|it| it.bytes).sum::<usize>() > EARLIER_BYTES_MAX
             && let Some(oldest) = self.earlier.pop_front()
         {
-            self.unknown_before = self.unknown_before.max(oldest.at);
+            self.forgotten = Some(oldest.at);
         }
     }
 
@@ -115,7 +120,7 @@ impl AclHistory {
         let earlier = self.earlier.iter().filter(|it| it.at.elapsed() < grace);
         let names = Names::of(subject);
         let mut rights: Vec<(Instant, Rights)> = Vec::new();
-        let (mut lists, mut unknown_before) = (0, self.unknown_before);
+        let (mut lists, mut forgotten) = (0, self.forgotten);
         for Replaced { at, acl, .. } in earlier.rev() {
             let older = Rights::with_names(acl, subject, &names);
             if rights.last().is_some_and(|(_, newer)| *newer == older) {
@@ -123,14 +128,15 @@ impl AclHistory {
             }
             lists += older.lists().count();
             if lists > EARLIER_LISTS_MAX && !rights.is_empty() {
-                unknown_before = unknown_before.max(*at);
+                forgotten = Some(*at);
                 break;
             }
             rights.push((*at + grace, older));
         }
         EarlierRights {
             rights,
-            unknown_until: unknown_before + grace,
+            unknown_until: self.unknown_before + grace,
+            forgotten_until: forgotten.map(|at| at + grace),
         }
     }
 }
@@ -143,11 +149,25 @@ impl EarlierRights {
             .any(|(_, rights)| !rights.may_receive(topic))
     }
 
+    /// Returns how much longer a denied message on `topic` is kept.
+    pub(crate) fn grace_left(&self, topic: &TopicName) -> Duration {
+        match self.withholding(topic) {
+            Some(Withholding::Allowed { until } | Withholding::Unknown { until }) => {
+                until.saturating_duration_since(Instant::now())
+            }
+            None => Duration::ZERO,
+        }
+    }
+
     /// Returns why a denied message on `topic` is withheld, or `None` if it is to be dropped.
     pub(crate) fn withholding(&self, topic: &TopicName) -> Option<Withholding> {
         let now = Instant::now();
         let mut current = self.rights.iter().take_while(|(until, _)| *until > now);
         if let Some(&(until, _)) = current.find(|(_, rights)| rights.may_receive(topic)) {
+            return Some(Withholding::Allowed { until });
+        }
+        if let Some(forgotten_until) = self.forgotten_until.filter(|until| *until > now) {
+            let until = forgotten_until.max(self.unknown_until);
             return Some(Withholding::Allowed { until });
         }
         let until = self.unknown_until;
@@ -212,12 +232,12 @@ mod tests {
         }
         assert_eq!(
             withholding(&history, "a"),
-            Some(Withholding::Unknown { until })
+            Some(Withholding::Allowed { until })
         );
     }
 
     #[test]
-    fn the_oldest_rights_of_a_client_with_many_lists_are_unknown_but_still_withhold() {
+    fn the_oldest_rights_of_a_client_with_many_lists_are_forgotten_and_withhold_everything() {
         let after_changes = |changes: usize| {
             let mut history = AclHistory::new();
             history.unknown_before -= GRACE;
@@ -231,12 +251,13 @@ mod tests {
                 }
                 history.record(&Arc::new(Acl::of(rules)), GRACE);
             }
-            (withholding(&history, "0"), history.earlier[0].at + GRACE)
+            let found = ["0", "never"].map(|topic| withholding(&history, topic));
+            (found, history.earlier[0].at + GRACE)
         };
         let (found, until) = after_changes(EARLIER_LISTS_MAX / 8);
-        assert_eq!(found, Some(Withholding::Allowed { until }));
+        assert_eq!(found, [Some(Withholding::Allowed { until }), None]);
         let (found, until) = after_changes(EARLIER_LISTS_MAX / 8 + 1);
-        assert_eq!(found, Some(Withholding::Unknown { until }));
+        assert_eq!(found, [Some(Withholding::Allowed { until }); 2]);
     }
 
     #[test]
