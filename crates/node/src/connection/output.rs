@@ -3,18 +3,23 @@
 //! Deliveries enter the buffer only as fast as the socket takes them, so that a response to the client
 //! waits behind few of them. Unread responses are counted separately, and only they stop the input.
 //!
-//! A large payload is not copied into the buffer at once. Its recipients share it, and each copies
+//! A large payload is not copied into the buffer. Its recipients share it, and each writes
 //! one slice per turn, so that a broadcast neither multiplies its memory nor occupies the node.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
-use bytes::BytesMut;
+use bytes::{Buf as _, BytesMut};
 use codec::{
     EncodeError, Message, Packet, ProtocolVersion, PublishHeader, encode, encode_publish,
     encode_publish_head,
 };
+use tokio::io::AsyncWrite as _;
 
 use crate::delivery::budget::{BufferBudget, SharedPayload};
 use crate::transport::Writer;
@@ -27,6 +32,11 @@ const SLICE_BYTES: usize = 64 * 1024;
 const CONGESTED_BYTES: usize = 16 * 1024;
 /// That size doubles at most this often while the socket takes everything.
 const DOUBLINGS_MAX: u8 = 6;
+
+thread_local! {
+    /// The slice that is being written, so that a connection whose socket is full holds no copy of it.
+    static SLICE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// The output of a connection, in order: `ready`, then each part.
 #[derive(Debug, Default)]
@@ -67,7 +77,7 @@ impl Responses {
 #[derive(Debug)]
 struct Part {
     payload: Arc<SharedPayload>,
-    /// Bytes of the payload that were moved to `ready`.
+    /// Bytes of the payload that were written.
     taken: usize,
     after: BytesMut,
 }
@@ -165,6 +175,7 @@ impl Output {
     /// Writes some of the output, or flushes `writer` if there is none. Frees the buffers once they
     /// are empty, because the connection may go idle. Cancel-safe.
     pub(super) async fn write(&mut self, writer: &mut Writer) -> io::Result<usize> {
+        let written;
         if self.ready.is_empty()
             && let Some(part) = self.parts.front()
         {
@@ -172,11 +183,12 @@ impl Output {
                 // Boxed, so that it takes no memory in connections without large payloads.
                 Box::pin(part.payload.turn()).await;
             }
+            written = poll_fn(|context| self.poll_write_slice(context, writer)).await?;
             self.has_waited = false;
-            self.take_slice();
+        } else {
+            written = writer.write(&mut self.ready).await?;
+            self.record_write(written, !self.ready.is_empty());
         }
-        let written = writer.write(&mut self.ready).await?;
-        self.record_write(written);
         if self.is_empty() {
             self.clear();
         } else if self.ready.is_empty() {
@@ -193,8 +205,27 @@ impl Output {
         Ok(())
     }
 
-    fn record_write(&mut self, written: usize) {
-        if !self.ready.is_empty() {
+    /// Writes the next slice of the parts. `ready` must be empty.
+    fn poll_write_slice(
+        &mut self,
+        context: &mut Context<'_>,
+        writer: &mut Writer,
+    ) -> Poll<io::Result<usize>> {
+        SLICE.with_borrow_mut(|slice| {
+            self.copy_slice(slice);
+            let written = ready!(Pin::new(writer).poll_write(context, slice))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.advance(written);
+            self.record_write(written, written < slice.len());
+            Poll::Ready(Ok(written))
+        })
+    }
+
+    /// Records a write. The socket `is_congested` if it took only a part of what was offered.
+    fn record_write(&mut self, written: usize, is_congested: bool) {
+        if is_congested {
             self.doublings = 0;
         } else if written >= self.delivery_bytes_max() / 2 {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 2);
@@ -203,17 +234,31 @@ impl Output {
         self.written = (self.written).wrapping_add(written.try_into().unwrap_or(u64::MAX));
     }
 
-    fn take_slice(&mut self) {
-        while self.ready.len() < SLICE_BYTES
+    /// Replaces the content of `slice` with the first bytes of the parts.
+    fn copy_slice(&self, slice: &mut Vec<u8>) {
+        slice.clear();
+        for bytes in self.parts.iter().flat_map(|it| [it.rest(), &it.after]) {
+            let room = SLICE_BYTES.saturating_sub(slice.len());
+            if room == 0 {
+                return;
+            }
+            slice.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
+        }
+    }
+
+    /// Removes the first `bytes` of the parts. `ready` must be empty.
+    fn advance(&mut self, mut bytes: usize) {
+        while bytes > 0
             && let Some(part) = self.parts.front_mut()
         {
-            let rest = part.rest();
-            let slice = rest.get(..SLICE_BYTES.saturating_sub(self.ready.len()));
-            let slice = slice.unwrap_or(rest);
-            self.ready.extend_from_slice(slice);
-            part.taken = part.taken.saturating_add(slice.len());
+            let of_payload = bytes.min(part.rest().len());
+            part.taken = part.taken.saturating_add(of_payload);
+            bytes = bytes.saturating_sub(of_payload);
             if let Some(part) = self.parts.pop_front_if(|part| part.rest().is_empty()) {
-                self.ready.extend_from_slice(&part.after);
+                self.ready = part.after;
+                let of_after = bytes.min(self.ready.len());
+                self.ready.advance(of_after);
+                bytes = bytes.saturating_sub(of_after);
             }
         }
     }
@@ -246,27 +291,40 @@ mod tests {
     }
 
     #[test]
-    fn slices_add_up_to_the_packets() {
-        let budget = BufferBudget::new(usize::MAX);
-        let (mut output, mut expected) = (Output::default(), BytesMut::new());
-        for bytes in [9, SHARED_BYTES_MIN, SLICE_BYTES, 7, 200_001, 20_000, 5] {
-            let (message, version) = (message(bytes), ProtocolVersion::V5);
-            output.publish(&HEADER, &message, version, &budget).unwrap();
-            encode_publish(&HEADER, &message, version, &mut expected).unwrap();
+    fn slices_add_up_to_the_packets_however_much_the_socket_takes() {
+        for taken in [
+            3,
+            1_000,
+            SHARED_BYTES_MIN,
+            SHARED_BYTES_MIN + 2,
+            SLICE_BYTES,
+        ] {
+            let budget = BufferBudget::new(usize::MAX);
+            let (mut output, mut expected) = (Output::default(), BytesMut::new());
+            for bytes in [9, SHARED_BYTES_MIN, SLICE_BYTES, 7, 200_001, 20_000, 5] {
+                let (message, version) = (message(bytes), ProtocolVersion::V5);
+                output.publish(&HEADER, &message, version, &budget).unwrap();
+                encode_publish(&HEADER, &message, version, &mut expected).unwrap();
+            }
+            let (mut written, mut slice) = (Vec::new(), Vec::new());
+            while !output.is_empty() {
+                assert_eq!(written.len() + output.len(), expected.len());
+                assert!(output.own_bytes() < 100);
+                written.extend_from_slice(&output.ready.split());
+                output.copy_slice(&mut slice);
+                assert!(slice.len() <= SLICE_BYTES);
+                slice.truncate(taken);
+                output.advance(slice.len());
+                written.extend_from_slice(&slice);
+            }
+            assert!(written == expected);
         }
-        let mut written = Vec::new();
-        while !output.is_empty() {
-            assert_eq!(written.len() + output.len(), expected.len());
-            output.take_slice();
-            written.extend_from_slice(&output.ready.split());
-        }
-        assert!(written == expected);
     }
 
     /// Pretends that the socket takes up to `bytes`.
     fn write(output: &mut Output, bytes: usize) {
         let written = output.ready.split_to(bytes.min(output.ready.len())).len();
-        output.record_write(written);
+        output.record_write(written, !output.ready.is_empty());
     }
 
     fn fill(output: &mut Output) {
