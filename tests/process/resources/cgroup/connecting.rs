@@ -11,9 +11,11 @@ use tokio::net::TcpStream;
 use super::groups::MemoryGroups;
 use super::{IN_TIME, LIMIT_BYTES, MIB, wait_for_detected_limit};
 use crate::harness::bulk::Bulk;
+use crate::harness::exchange::Sent;
 use crate::harness::scene::{all_of, options, publisher};
 
 const SESSIONS: usize = 1_800;
+const SESSIONS_WITH_WILLS: usize = 9_000;
 const WINDOW: u16 = 1_000;
 const SILENT_SOCKETS: usize = 15_000;
 /// Enough for these sockets and the reserve of the node.
@@ -44,15 +46,20 @@ async fn try_resume(node: SocketAddr, options: ConnectOptions) -> Option<Bulk> {
     }
 }
 
-/// Gives every session a backlog of one window, and leaves as much of it in flight as the node allows.
-async fn leave_messages_in_flight(cluster: &Cluster) {
-    let node = cluster.mqtt(1);
-    for number in 0..SESSIONS {
+/// Leaves this many offline sessions that are subscribed to `all`.
+async fn subscribe_sessions(node: SocketAddr, count: usize) {
+    for number in 0..count {
         let mut client = Bulk::connect(node, &session(number)).await;
         let filters = ["all".to_owned()];
         client.subscribe(&filters, Qos::AtLeastOnce).await;
         client.disconnect().await;
     }
+}
+
+/// Gives every session a backlog of one window, and leaves as much of it in flight as the node allows.
+async fn leave_messages_in_flight(cluster: &Cluster) {
+    let node = cluster.mqtt(1);
+    subscribe_sessions(node, SESSIONS).await;
     let mut sender = publisher(cluster, 1, "sender", ProtocolVersion::V5).await;
     for number in 1..=WINDOW {
         let payload = number.to_string();
@@ -107,6 +114,43 @@ async fn sessions_that_reconnect_together_are_admitted_as_far_as_their_resends_f
             assert_eq!(client.take().await.unwrap().payload, expected.to_string());
         }
     }
+    assert_eq!(groups.oom_kills(), 0);
+}
+
+#[tokio::test]
+async fn sessions_with_large_wills_are_admitted_as_far_as_their_wills_fit() {
+    let name = "sessions_with_large_wills_are_admitted_as_far_as_their_wills_fit";
+    let single = ClusterOptions {
+        nodes: 1,
+        alone: true,
+        ..options()
+    };
+    let groups = match prepare(&single, LIMIT_BYTES) {
+        Ok(groups) => groups,
+        Err(error) => return skip(name, &error.to_string()),
+    };
+    let binary = groups.launcher();
+    let cluster = Cluster::start(name, ClusterOptions { binary, ..single }).await;
+    wait_for_detected_limit(&cluster).await;
+    let node = cluster.mqtt(1);
+    subscribe_sessions(node, SESSIONS_WITH_WILLS).await;
+    let mut sender = publisher(&cluster, 1, "sender", ProtocolVersion::V5).await;
+    sender.publish_qos1(1, "all", "backlog").await;
+
+    let will = Sent::new("will", "x".repeat(60_000), Qos::AtMostOnce).will(3_600);
+    let with_will = |number| ConnectOptions {
+        will: Some(will.clone()),
+        ..session(number)
+    };
+    // Each client leaves its will behind, and a rejected client tries again.
+    let mut waiting = Vec::from_iter(0..SESSIONS_WITH_WILLS);
+    for _ in 0..12 {
+        let attempts = waiting.iter().map(|it| try_resume(node, with_will(*it)));
+        let mut results = all_of(attempts).await.into_iter();
+        waiting.retain(|_| results.next().unwrap().is_none());
+    }
+    assert!((1..SESSIONS_WITH_WILLS).contains(&waiting.len()));
+    sender.ping_barrier().await;
     assert_eq!(groups.oom_kills(), 0);
 }
 

@@ -115,7 +115,7 @@ pub(super) fn charge(
     if client_id.is_none() {
         resources.admit_under_pressure(None, SessionKind::Transient)?;
     }
-    let charge = resources.admit_connection(client_id.as_ref(), connect.clean_start, mailbox)?;
+    let charge = resources.admit_connection(client_id.as_ref(), connect, mailbox)?;
     Ok(Some(charge))
 }
 

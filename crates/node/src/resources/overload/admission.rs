@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use codec::{ClientId, Message, Qos, TopicFilter};
+use codec::{ClientId, Connect, Message, Qos, TopicFilter, Will};
 use raft_store::Machine;
 
 use super::headroom::{Charge, HandshakePermit, connection_bytes};
@@ -126,6 +126,12 @@ pub(crate) fn is_stored(routes: &Routes) -> bool {
     routes.is_queued || routes.shared.iter().any(is_shard)
 }
 
+/// Returns whether a will would keep much memory after its connection has left the reserve.
+fn is_large_and_delayed(will: &Will) -> bool {
+    let bytes = u64::try_from(will.message.memory_bytes()).unwrap_or(u64::MAX);
+    will.delay_interval_s > 0 && bytes > SMALL_WILL_BYTES
+}
+
 impl Resources {
     /// Returns the resource that is too short for a new session or subscription of this kind.
     pub(crate) fn shortage(&self, kind: SessionKind) -> Option<Resource> {
@@ -186,29 +192,35 @@ impl Resources {
         permit
     }
 
-    /// Charges an authenticated client for the memory of its connection. If the node has too little,
-    /// a client that can free memory gets a place in the reserve. `client_id` is `None` if the broker
-    /// assigns it.
+    /// Charges an authenticated client for the memory of its connection. If a node under pressure has too
+    /// little, a client that can free memory gets a place in the reserve. `client_id` is `None` if the
+    /// broker assigns it.
     ///
     /// # Errors
     /// The connection does not fit, and the client can free no memory or the reserve is full.
     pub(crate) fn admit_connection(
         &self,
         client_id: Option<&ClientId>,
-        clean_start: bool,
+        connect: &Connect,
         mailbox: &Arc<Mailbox>,
     ) -> Result<Charge, Refused> {
         let rejected = || Resource::Memory.reject_connect(Request::Connection);
-        let resumed = client_id.filter(|_| !clean_start);
+        let resumed = client_id.filter(|_| !connect.clean_start);
         if resumed.is_some_and(|client_id| self.would_add_messages_in_flight(client_id)) {
             return Err(rejected());
         }
+        let will = connect.will.as_ref();
+        let will_bytes = will.map_or(0, |will| will.message.memory_bytes());
         let bytes = match resumed {
-            Some(client_id) => self.bytes_to_resume(client_id),
-            None => connection_bytes(0, 0),
+            Some(client_id) => self.bytes_to_resume(client_id, will_bytes),
+            None => connection_bytes(0, 0, will_bytes),
         };
         if let Some(charge) = self.overload.headroom.try_charge(bytes) {
             return Ok(charge);
+        }
+        // Without pressure, the headroom returns as soon as the other connections are measured.
+        if !self.overload.is_memory_low() || will.is_some_and(is_large_and_delayed) {
+            return Err(rejected());
         }
         let has_backlog = |client_id: &ClientId| {
             self.cluster
@@ -219,7 +231,8 @@ impl Resources {
         let Some(client_id) = client_id else {
             return Err(rejected());
         };
-        let shrinks = (clean_start && self.cluster.knows(client_id)) || has_backlog(client_id);
+        let shrinks =
+            (connect.clean_start && self.cluster.knows(client_id)) || has_backlog(client_id);
         let reserve = &self.overload.reserve;
         if shrinks && reserve.join(client_id, mailbox, bytes, has_backlog) {
             return Ok(self.overload.headroom.charge(bytes));
@@ -228,11 +241,15 @@ impl Resources {
     }
 
     /// Returns the memory of a connection that resumes a client's session, if there is one.
-    fn bytes_to_resume(&self, client_id: &ClientId) -> u64 {
+    fn bytes_to_resume(&self, client_id: &ClientId, will_bytes: usize) -> u64 {
         self.cluster
             .query(self.cluster.shard_of(client_id), |machine| {
                 let subscriptions = machine.hosted_subscription_count(client_id).unwrap_or(0);
-                connection_bytes(subscriptions, machine.in_flight_weight(client_id))
+                connection_bytes(
+                    subscriptions,
+                    machine.in_flight_weight(client_id),
+                    will_bytes,
+                )
             })
     }
 

@@ -20,10 +20,14 @@ const CONNECTION_BYTES: usize = 8 * 1024;
 const SUBSCRIPTION_BYTES: usize = 512;
 /// The memory that a connection needs to resend one message, without the payload.
 const RESEND_BYTES: usize = 256;
+/// The copies of a will that exist together: in the log and the state, and in the write buffer of each.
+const WILL_COPIES: usize = 4;
 
-/// Returns the memory of a connection that resumes this many subscriptions and messages in flight.
-pub(super) fn connection_bytes(subscriptions: usize, in_flight: usize) -> u64 {
+/// Returns the memory of a connection that resumes this many subscriptions and messages in flight, and
+/// has a will of this size.
+pub(super) fn connection_bytes(subscriptions: usize, in_flight: usize, will_bytes: usize) -> u64 {
     let bytes = CONNECTION_BYTES
+        .saturating_add(will_bytes.saturating_mul(WILL_COPIES))
         .saturating_add(subscriptions.saturating_mul(SUBSCRIPTION_BYTES))
         .saturating_add(in_flight.saturating_mul(RESEND_BYTES));
     u64::try_from(bytes).unwrap_or(u64::MAX)
@@ -98,14 +102,12 @@ impl Headroom {
         })
     }
 
-    /// Charges a connection if its memory fits the headroom.
+    /// Charges a connection if any headroom is left. The last charge may exceed the headroom, so that no
+    /// session is too large to resume.
     pub(super) fn try_charge(&self, bytes: u64) -> Option<Charge> {
         let admitted_max = self.admitted_max.load(Ordering::Relaxed);
-        let add = |admitted: u64| {
-            admitted
-                .checked_add(bytes)
-                .filter(|sum| *sum <= admitted_max)
-        };
+        let add =
+            |admitted: u64| (admitted < admitted_max).then_some(admitted.saturating_add(bytes));
         self.admitted
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()?;
@@ -148,8 +150,9 @@ mod tests {
         assert!(headroom.try_charge(1).is_none());
 
         headroom.record_sample(headroom.settled(), 30);
-        assert!(headroom.try_charge(31).is_none());
-        assert!(headroom.try_charge(30).is_some());
+        assert!(headroom.try_charge(29).is_some());
+        assert!(headroom.try_charge(1_000).is_some());
+        assert!(headroom.try_charge(1).is_none());
     }
 
     #[test]
@@ -168,7 +171,7 @@ mod tests {
         headroom.record_sample(headroom.settled(), 0);
         let _charge = headroom.charge(60);
         headroom.record_sample(headroom.settled(), 100);
-        assert!(headroom.try_charge(41).is_none());
         assert!(headroom.try_charge(40).is_some());
+        assert!(headroom.try_charge(1).is_none());
     }
 }

@@ -2,10 +2,12 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use codec::ClientId;
 use parking_lot::Mutex;
 use raft_store::CloseReason;
+use tokio::time::Instant;
 
 use crate::delivery::mailbox::{Mail, Mailbox};
 
@@ -17,6 +19,8 @@ const PLACE_BYTES: u64 = 40 * 1024;
 const PLACES_PER_MEMBER_MAX: u64 = PLACES / 4;
 /// The connections of a full reserve that one CONNECT checks for a place.
 const CHECKS_MAX: usize = 16;
+/// How long a connection with a backlog keeps its place while others wait. It may never acknowledge.
+const TURN: Duration = Duration::from_secs(10);
 
 /// The connections that were admitted while memory was exhausted.
 #[derive(Debug, Default)]
@@ -27,11 +31,12 @@ struct Member {
     client_id: ClientId,
     mailbox: Weak<Mailbox>,
     places: u64,
+    joined_at: Instant,
 }
 
 impl Reserve {
     /// Adds a connection that takes `bytes` of memory, and returns whether there was a place. If
-    /// necessary, closes connections that have no backlog left.
+    /// necessary, closes connections that have no backlog left, or have had their turn.
     pub(super) fn join(
         &self,
         client_id: &ClientId,
@@ -47,7 +52,7 @@ impl Reserve {
             let Some(member) = checks.next().and_then(|_| members.pop_front()) else {
                 return false;
             };
-            if has_backlog(&member.client_id) {
+            if member.joined_at.elapsed() < TURN && has_backlog(&member.client_id) {
                 members.push_back(member);
                 continue;
             }
@@ -60,6 +65,7 @@ impl Reserve {
             client_id: client_id.clone(),
             mailbox: Arc::downgrade(mailbox),
             places: bytes.div_ceil(PLACE_BYTES).clamp(1, PLACES_PER_MEMBER_MAX),
+            joined_at: Instant::now(),
         });
         true
     }
@@ -115,5 +121,19 @@ mod tests {
         let mut mail = VecDeque::new();
         members[100].take(&mut mail);
         assert!(matches!(mail.pop_front(), Some(Mail::Close(_))));
+    }
+
+    #[test]
+    fn a_connection_that_keeps_its_backlog_gives_way_after_its_turn() {
+        let reserve = Reserve::default();
+        let members = fill(&reserve, 1);
+        let next = mailbox();
+        assert!(!reserve.join(&id(1_000), &next, 1, |_| true));
+
+        for member in reserve.0.lock().iter_mut() {
+            member.joined_at -= TURN;
+        }
+        assert!(reserve.join(&id(1_000), &next, 1, |_| true));
+        assert_eq!(members.iter().filter(|it| it.is_closing()).count(), 1);
     }
 }
