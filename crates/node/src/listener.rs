@@ -22,7 +22,7 @@ use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::{count, refusals};
 use crate::open_files::ClientFiles;
-use crate::resources::overload::HandshakePermit;
+use crate::resources::overload::{HANDSHAKE_BYTES, HandshakePermit};
 use crate::transport::{Accepted, Gate, Origin, Refusal};
 
 /// The delay after `accept` fails, for example because the host is out of file descriptors.
@@ -93,7 +93,7 @@ impl Listener {
                 continue;
             };
             // A socket that waited in the kernel instead could deliver a stale CONNECT as a new one.
-            let Some(permit) = broker.resources.admit_handshake() else {
+            let Some(permit) = broker.resources.admit_handshake(HANDSHAKE_BYTES) else {
                 count::connection_rejected(&name, RejectCause::MemoryHigh);
                 continue;
             };

@@ -52,6 +52,9 @@ pub(crate) async fn accept(
     let wire = Wire::new(transport, decoder, &broker.resources.pressure.budget);
     let (mut wire, packet) = first_packet(wire, &origin, deadline).await?;
     let connect: &Connect = &packet;
+    let _permit = load::charge_packet(&broker.resources, connect, &origin)
+        .inspect_err(|cause| count::connection_rejected(&origin.listener, *cause))
+        .ok()?;
     let arrival = Arrival::new(&broker.cluster, connect, origin.since, deadline);
     if let Err(failure) = load::wait_for_rate(&broker, &mut wire, connect, &origin, deadline).await
     {

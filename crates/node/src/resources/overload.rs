@@ -39,7 +39,7 @@ use crate::resources::slow_subscribers::close_unacknowledging;
 
 pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 pub(crate) use self::connect_queue::Ticket;
-pub(crate) use self::headroom::{Charge, HandshakePermit};
+pub(crate) use self::headroom::{Charge, HANDSHAKE_BYTES, HandshakePermit};
 pub(crate) use self::subscription_pace::{Paced, TooLate};
 
 /// Interval between samples while memory is far from the limit.

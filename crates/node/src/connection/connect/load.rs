@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use codec::{ClientId, Connect, ProtocolVersion};
+use codec::{ClientId, Connect, Packet, ProtocolVersion, encoded_len};
 use tokio::time::{Instant, sleep_until};
 
 use crate::access::refused::Refused;
@@ -14,10 +14,42 @@ use crate::delivery::mailbox::Mailbox;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::count;
 use crate::resources::Resources;
-use crate::resources::overload::{Charge, Paced, SessionKind, Ticket, TooLate};
+use crate::resources::overload::{
+    Charge, HANDSHAKE_BYTES, HandshakePermit, Paced, SessionKind, Ticket, TooLate,
+};
 use crate::transport::Origin;
 
 const RATE_EXCEEDED: Refused = Refused::of(RejectCause::ConnectRate);
+
+/// Charges a CONNECT that the charge for its socket does not cover. Bridges are exempt.
+///
+/// # Errors
+/// The node has no memory for the packet. Close the socket without a response, because the packet would
+/// stay in memory until the client has closed its side.
+pub(super) fn charge_packet(
+    resources: &Resources,
+    connect: &Connect,
+    origin: &Origin,
+) -> Result<Option<HandshakePermit>, RejectCause> {
+    let bytes = memory_bytes(connect);
+    if origin.is_bridge || bytes <= HANDSHAKE_BYTES {
+        return Ok(None);
+    }
+    let permit = resources.admit_handshake(bytes);
+    permit.map(Some).ok_or(RejectCause::MemoryHigh)
+}
+
+/// Returns the memory of a CONNECT, whose fields refer to a read buffer of up to twice its size.
+fn memory_bytes(connect: &Connect) -> u64 {
+    let packet = Packet::Connect(Box::new(connect.clone()));
+    let packet_bytes = encoded_len(&packet, connect.version).unwrap_or(0);
+    let will = connect.will.as_ref();
+    let bytes = packet_bytes
+        .saturating_mul(2)
+        .saturating_add(size_of_val(connect.user_properties.as_slice()))
+        .saturating_add(will.map_or(0, |will| will.message.overhead_bytes()));
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
 
 /// Waits until the CONNECT is within `limits.connect_rate`.
 ///

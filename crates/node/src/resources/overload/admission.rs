@@ -183,9 +183,9 @@ impl Resources {
         Ok(())
     }
 
-    /// Charges a socket that was just accepted. Returns `None` if the node has no memory for it.
-    pub(crate) fn admit_handshake(&self) -> Option<HandshakePermit> {
-        let permit = self.overload.headroom.begin_handshake();
+    /// Charges a handshake for `bytes` of memory. Returns `None` if its socket must be closed.
+    pub(crate) fn admit_handshake(&self, bytes: u64) -> Option<HandshakePermit> {
+        let permit = self.overload.headroom.charge_handshake(bytes);
         if permit.is_none() {
             Resource::Memory.count_rejection(Request::Connection);
         }

@@ -1,7 +1,7 @@
 //! Charges each new connection for its memory until a sample has measured that memory.
 //!
-//! A connection is charged twice: for its handshake when its socket is accepted, and for its session when
-//! its CONNECT is admitted. It gets a copy of the session's subscriptions and messages in flight only
+//! A connection is charged for its handshake when its socket is accepted, for a large CONNECT when that has
+//! arrived, and for its session when its CONNECT is admitted. It gets a copy of the session's subscriptions and messages in flight only
 //! after the CONNECT is committed, and thousands of other clients can be admitted in the meantime.
 
 use std::sync::Arc;
@@ -11,9 +11,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The charge for a socket until its client is accepted, or is rejected and gone. It covers the kernel's
 /// memory, which no sample sees meanwhile, and the start of the socket's task.
-const HANDSHAKE_BYTES: u64 = 8 * 1024;
+pub(crate) const HANDSHAKE_BYTES: u64 = 8 * 1024;
 /// The handshakes that may proceed without headroom. Only its CONNECT shows whether a client can free memory.
 const SPARE_HANDSHAKES: usize = 256;
+/// The most of those handshakes that one large CONNECT counts as.
+const SPARE_PER_CONNECT_MAX: u32 = 64;
 /// The memory of an open connection and its socket.
 const CONNECTION_BYTES: usize = 8 * 1024;
 /// The memory that a connection needs for each subscription of a resumed session.
@@ -85,19 +87,20 @@ impl Headroom {
         self.admitted_max.store(admitted_max, Ordering::Relaxed);
     }
 
-    /// Charges a socket that was just accepted. Returns `None` if the socket must be closed.
-    pub(super) fn begin_handshake(&self) -> Option<HandshakePermit> {
-        if let Some(charge) = self.try_charge(HANDSHAKE_BYTES) {
+    /// Charges a handshake for `bytes` of memory. Returns `None` if its socket must be closed.
+    pub(super) fn charge_handshake(&self, bytes: u64) -> Option<HandshakePermit> {
+        if let Some(charge) = self.try_charge(bytes) {
             return Some(HandshakePermit {
                 _charge: charge,
                 _spare: None,
             });
         }
+        let handshakes = u32::try_from(bytes.div_ceil(HANDSHAKE_BYTES)).unwrap_or(u32::MAX);
         let spare = Arc::clone(&self.spare_handshakes)
-            .try_acquire_owned()
+            .try_acquire_many_owned(handshakes.min(SPARE_PER_CONNECT_MAX))
             .ok()?;
         Some(HandshakePermit {
-            _charge: self.charge(HANDSHAKE_BYTES),
+            _charge: self.charge(bytes),
             _spare: Some(spare),
         })
     }
@@ -136,6 +139,11 @@ impl Drop for Charge {
 mod tests {
     use super::*;
 
+    /// Returns as many permits of this size as the headroom gives.
+    fn permits_of(headroom: &Headroom, bytes: u64) -> Vec<HandshakePermit> {
+        std::iter::from_fn(|| headroom.charge_handshake(bytes)).collect()
+    }
+
     #[test]
     fn a_charge_lasts_until_a_sample_that_starts_after_it_is_dropped() {
         let headroom = Headroom::new();
@@ -159,10 +167,18 @@ mod tests {
     fn a_few_handshakes_proceed_beyond_the_headroom() {
         let headroom = Headroom::new();
         headroom.record_sample(headroom.settled(), 10 * HANDSHAKE_BYTES);
-        let mut permits = Vec::from_iter(std::iter::from_fn(|| headroom.begin_handshake()));
+        let mut permits = permits_of(&headroom, HANDSHAKE_BYTES);
         assert_eq!(permits.len(), 10 + SPARE_HANDSHAKES);
         permits.pop();
-        assert!(headroom.begin_handshake().is_some());
+        assert!(headroom.charge_handshake(HANDSHAKE_BYTES).is_some());
+    }
+
+    #[test]
+    fn fewer_large_connects_proceed_beyond_the_headroom() {
+        let headroom = Headroom::new();
+        headroom.record_sample(headroom.settled(), 0);
+        let counts = [2 * HANDSHAKE_BYTES, 1 << 30].map(|bytes| permits_of(&headroom, bytes).len());
+        assert_eq!(counts, [128, 4]);
     }
 
     #[test]
