@@ -239,7 +239,7 @@ impl Sender {
     pub fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let deadlines = [
             self.ack_rate.review_at(),
-            self.withheld.as_ref().and_then(|it| it.deadline()),
+            self.withheld.as_ref().and_then(|it| it.deadline(now)),
             self.order.as_ref().and_then(|it| it.poll_at(now)),
             self.replay.as_ref().and_then(|it| it.deadline()),
         ];
@@ -415,6 +415,7 @@ impl Sender {
             return;
         }
         self.forget_recorded_drops(context);
+        self.recheck_long_topics(context);
         self.drop_overdue(context);
         self.review_lookahead(context);
         if self.ack_rate.lookahead() == 0 && mem::take(&mut self.is_loaded) {

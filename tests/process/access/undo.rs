@@ -361,9 +361,10 @@ async fn a_withheld_backlog_holds_no_copy_of_its_long_topics() {
 
     // This rule applies only beyond the part of the topic that a connection keeps.
     store_rules(cluster.admin(1), &denying("a/+/secret")).await;
-    wait_withheld(&cluster, 1, 2.0 * withheld).await;
+    publish(&mut publisher(&cluster).await, "a/open", 0..1).await;
     let mut device = devices.pop().unwrap();
-    assert_eq!(device.ping_barrier().await, []);
+    expect(&mut device, "a/open", 0..1).await;
+    assert!(counted(&cluster, 1, WITHHELD, &[]).await < withheld + 0.5);
     drop(devices);
     store_rules(cluster.admin(1), &[]).await;
     expect(&mut device, &topic, 0..MESSAGES).await;

@@ -34,6 +34,9 @@ impl Sender {
     /// Sends what is due, until about `bytes` have been sent.
     pub(super) fn send(&mut self, mut bytes: usize, context: &mut Context<'_>) {
         self.mark_held(context);
+        if self.is_rechecking() {
+            return;
+        }
         let before = context.out.len();
         while bytes > 0 {
             if self.has_marks() {

@@ -16,13 +16,17 @@ use std::time::Duration;
 use codec::{PacketId, Timestamp, TopicName};
 
 use super::order::key;
-use super::{Assigned, Context, Event, Loss, Output, Sender, Withholding};
+use super::{Assigned, Context, Event, Loss, Output, Sender, Withholding, bytes_of};
 
 /// How often the session's queue is checked for new messages, which do not wake a blocked
 /// connection.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The most that a withheld message keeps of its topic, which is about as much as its other memory.
 const TOPIC_BYTES_MAX: usize = 256;
+/// The size of the messages that one step of a recheck reads.
+const RECHECK_BYTES_MAX: usize = 1 << 20;
+/// The size that each of those messages counts as at least.
+const READ_BYTES_MIN: usize = 8 * 1024;
 
 /// The state of a connection whose backlog may be withheld.
 #[derive(Debug, Default)]
@@ -36,6 +40,10 @@ pub(super) struct Withheld {
     /// The number of `messages` for which a change is only assumed.
     assumed: usize,
     search: Search,
+    /// The messages with long topics that have not been checked against the client's current rights.
+    unchecked: Vec<PacketId>,
+    /// Whether the last pass has rechecked messages. Another must follow, to continue or to send.
+    needs_pass: bool,
 }
 
 #[derive(Debug)]
@@ -88,7 +96,15 @@ impl Withheld {
         Some(&self.messages.get(&packet_id)?.assigned)
     }
 
-    pub(super) fn deadline(&self) -> Option<Timestamp> {
+    /// Returns whether messages may yet be restored, which no later one may pass (G4).
+    pub(super) fn is_rechecking(&self) -> bool {
+        !self.unchecked.is_empty()
+    }
+
+    pub(super) fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
+        if self.is_rechecking() || self.needs_pass {
+            return Some(now);
+        }
         let (until, _) = *self.deadlines.first()?;
         Some(self.search.resume_at.map_or(until, |at| at.min(until)))
     }
@@ -124,9 +140,8 @@ impl Withheld {
 }
 
 impl Sender {
-    /// Restores the messages that are allowed again. Those with long topics are restored in any case,
-    /// and checked when their turn comes. If the change `may_withhold`, everything that the session has
-    /// now is its backlog.
+    /// Restores the messages that are allowed again, and starts to recheck those with long topics. If
+    /// the change `may_withhold`, everything that the session has now is its backlog.
     pub(super) fn on_rights_changed(&mut self, may_withhold: bool, context: &mut Context<'_>) {
         if may_withhold && self.is_hosted {
             self.withheld.get_or_insert_default().backlog_end =
@@ -136,13 +151,51 @@ impl Sender {
             return;
         };
         withheld.search = Search::default();
-        let may_be_allowed =
-            |it: &Message| !it.topic.is_whole || context.facts.may_receive(&it.topic.start);
-        let restored = withheld.take(may_be_allowed, usize::MAX);
-        context
-            .out
-            .extend(restored.iter().map(|_| Output::Noted(Event::Restored)));
-        self.requeue(restored.into_iter().map(|it| it.assigned));
+        let long = withheld
+            .messages
+            .iter()
+            .filter(|(_, it)| !it.topic.is_whole);
+        withheld.unchecked = long.map(|(packet_id, _)| *packet_id).collect();
+        let is_allowed =
+            |it: &Message| it.topic.is_whole && context.facts.may_receive(&it.topic.start);
+        let allowed = withheld.take(is_allowed, usize::MAX);
+        self.restore(allowed, context);
+    }
+
+    /// Reads some of the unchecked messages, and restores those that are allowed again.
+    pub(super) fn recheck_long_topics(&mut self, context: &mut Context<'_>) {
+        let Some(withheld) = &mut self.withheld else {
+            return;
+        };
+        withheld.needs_pass = withheld.is_rechecking();
+        if !withheld.needs_pass {
+            return;
+        }
+        let (mut allowed, mut bytes) = (Vec::new(), 0_usize);
+        while bytes < RECHECK_BYTES_MAX
+            && let Some(packet_id) = withheld.unchecked.pop()
+        {
+            let Some(Assigned { delivery, .. }) = withheld.get(packet_id) else {
+                continue;
+            };
+            bytes = bytes.saturating_add(bytes_of(delivery).max(READ_BYTES_MIN));
+            // A message that cannot be read is checked again before it is sent.
+            let stored = context.facts.message(&delivery.body);
+            if stored.is_none_or(|it| context.facts.may_receive(&it.message.topic)) {
+                allowed.extend(withheld.remove(packet_id));
+            }
+        }
+        self.restore(allowed, context);
+    }
+
+    pub(super) fn is_rechecking(&self) -> bool {
+        self.withheld.as_ref().is_some_and(|it| it.is_rechecking())
+    }
+
+    fn restore(&mut self, messages: Vec<Message>, context: &mut Context<'_>) {
+        let events = messages.iter().map(|_| Output::Noted(Event::Restored));
+        context.out.extend(events);
+        self.requeue(messages.into_iter().map(|it| it.assigned));
     }
 
     /// Withholds or drops a delivery that the client may not receive.
@@ -191,6 +244,9 @@ impl Sender {
 
     /// Drops the messages whose grace period has ended.
     pub(super) fn drop_overdue(&mut self, context: &mut Context<'_>) {
+        if self.is_rechecking() {
+            return;
+        }
         while let Some(message) = self
             .withheld
             .as_mut()
@@ -207,6 +263,7 @@ impl Sender {
             return;
         };
         let is_blocked = withheld.assumed > 0
+            && !withheld.is_rechecking()
             && withheld.len()
                 >= usize::from(self.window.saturating_add(self.widening.extra_window))
             && context.facts.may_receive_some();
