@@ -44,9 +44,6 @@ pub(crate) use tls::{
 };
 use websocket::WebSocket;
 
-/// The maximum number of encrypted bytes buffered for a socket.
-const TLS_BYTES_MAX: usize = 32 * 1024;
-
 /// How long [`discard`] waits for the client to close its side.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of bytes that [`discard`] reads.
@@ -207,11 +204,10 @@ impl Gate {
         let Some((certificate, record_bytes_max)) = &self.tls else {
             return Err(failed(io::Error::other("the listener has no certificate")));
         };
-        let mut stream = certificate
+        let stream = certificate
             .accept(stream, *record_bytes_max)
             .await
             .map_err(failed)?;
-        stream.get_mut().1.set_buffer_limit(Some(TLS_BYTES_MAX));
         let presented = stream.get_ref().1.peer_certificates();
         let verified = certificate.verify_client(presented.unwrap_or_default());
         origin.certificate = verified.map_err(failed)?.map(Arc::new);

@@ -11,6 +11,9 @@ use tokio_rustls::server::TlsStream;
 
 use super::websocket::WebSocket;
 
+/// The most bytes that TLS and WebSocket are given before they have passed the earlier ones to the socket.
+const LAYER_BYTES_MAX: usize = 16 * 1024;
+
 /// The MQTT byte stream of a connection.
 #[derive(Debug)]
 pub(crate) enum Transport {
@@ -101,6 +104,15 @@ impl Writer {
         self.is_unflushed
     }
 
+    /// Returns about how much memory TLS and WebSocket hold because the socket is full.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        if self.is_unflushed {
+            LAYER_BYTES_MAX
+        } else {
+            0
+        }
+    }
+
     /// Writes a part of `output`, or flushes earlier writes if `output` is empty. Cancel-safe.
     ///
     /// # Errors
@@ -117,6 +129,33 @@ impl Writer {
     }
 }
 
+/// Writes pieces of `bytes` for as long as the socket takes them. At most the last piece stays buffered.
+fn poll_write_flushed(
+    half: &mut WriteHalf<Layered>,
+    is_unflushed: &mut bool,
+    context: &mut Context<'_>,
+    bytes: &[u8],
+) -> Poll<io::Result<usize>> {
+    let mut rest = bytes;
+    while !*is_unflushed || Pin::new(&mut *half).poll_flush(context)?.is_ready() {
+        *is_unflushed = false;
+        if rest.is_empty() {
+            return Poll::Ready(Ok(bytes.len()));
+        }
+        let piece = rest.get(..LAYER_BYTES_MAX).unwrap_or(rest);
+        match Pin::new(&mut *half).poll_write(context, piece)? {
+            Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+            Poll::Ready(taken) => rest = rest.get(taken..).unwrap_or_default(),
+            Poll::Pending => break,
+        }
+        *is_unflushed = true;
+    }
+    match bytes.len().saturating_sub(rest.len()) {
+        0 => Poll::Pending,
+        written => Poll::Ready(Ok(written)),
+    }
+}
+
 impl AsyncWrite for Writer {
     fn poll_write(
         self: Pin<&mut Self>,
@@ -127,11 +166,7 @@ impl AsyncWrite for Writer {
         match &mut this.half {
             Half::Tcp(half) => Pin::new(half).poll_write(context, bytes),
             Half::Unix(half) => Pin::new(half).poll_write(context, bytes),
-            Half::Layered(half) => {
-                let written = Pin::new(half).poll_write(context, bytes);
-                this.is_unflushed |= written.is_ready();
-                written
-            }
+            Half::Layered(half) => poll_write_flushed(half, &mut this.is_unflushed, context, bytes),
         }
     }
 
