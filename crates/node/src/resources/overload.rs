@@ -70,6 +70,8 @@ pub(crate) struct Overload {
     level: AtomicU8,
     /// Whether memory allows clients to restore the subscriptions that Clean Start discarded.
     admits_restoring: AtomicBool,
+    /// Whether connections in the reserve may leave their wills in memory.
+    admits_lasting_wills: AtomicBool,
     /// Whether a shortage has been severe since the workers were last told that one had ended.
     was_severe: AtomicBool,
     /// The data in socket buffers that the cgroup is charged for.
@@ -93,6 +95,7 @@ impl Overload {
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
             admits_restoring: AtomicBool::new(true),
+            admits_lasting_wills: AtomicBool::new(true),
             was_severe: AtomicBool::new(false),
             socket_buffer_bytes: AtomicU64::new(0),
             headroom: Headroom::new(),
@@ -176,6 +179,10 @@ impl Overload {
         self.admits_restoring.load(Ordering::Relaxed)
     }
 
+    fn admits_lasting_wills(&self) -> bool {
+        self.admits_lasting_wills.load(Ordering::Relaxed)
+    }
+
     fn level(&self) -> Level {
         Level::from_repr(self.level.load(Ordering::Relaxed))
     }
@@ -196,6 +203,8 @@ impl Overload {
             .record_sample(settled, thresholds.free_bytes(usage, level));
         self.admits_restoring
             .store(level.admits_restoring(used), Ordering::Relaxed);
+        self.admits_lasting_wills
+            .store(thresholds.admits_lasting_wills(charged), Ordering::Relaxed);
         self.level.store(level as u8, Ordering::Relaxed);
         if level >= Level::Critical {
             self.was_severe.store(true, Ordering::Relaxed);

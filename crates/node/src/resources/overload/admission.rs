@@ -219,7 +219,10 @@ impl Resources {
             return Ok(charge);
         }
         // Without pressure, the headroom returns as soon as the other connections are measured.
-        if !self.overload.is_memory_low() || will.is_some_and(is_large_and_delayed) {
+        if !self.overload.is_memory_low() {
+            return Err(rejected());
+        }
+        if will.is_some_and(is_large_and_delayed) && !self.overload.admits_lasting_wills() {
             return Err(rejected());
         }
         let has_backlog = |client_id: &ClientId| {

@@ -9,6 +9,9 @@ const HIGH_PERCENT: u64 = 88;
 const CRITICAL_PERCENT: u64 = 90;
 /// The charged percentage of the available memory at which [`Level::Exhausted`] starts.
 const EXHAUSTED_PERCENT: u64 = 92;
+/// The charged percentage of the available memory up to which the reserve admits wills that outlast their
+/// connections.
+const LASTING_WILLS_PERCENT: u64 = 96;
 /// Subscriptions may be restored up to this usage, however low `limits.memory_high` is. Even an idle
 /// node is at [`Level::Critical`] under a very low limit, and its clients could never subscribe again.
 const RESTORING_BYTES_MIN: u64 = 96 << 20;
@@ -91,6 +94,11 @@ impl Thresholds {
         bytes <= self.high / LONG_FILTERS_DIVISOR
     }
 
+    /// Returns whether connections in the reserve may leave their wills in memory.
+    pub(super) fn admits_lasting_wills(self, charged: u64) -> bool {
+        charged < self.share(LASTING_WILLS_PERCENT)
+    }
+
     /// Returns how many messages the persistent sessions of all shards may have in flight.
     pub(super) fn in_flight_max(self) -> u64 {
         ((self.high >> 20) * IN_FLIGHT_PER_MIB).max(IN_FLIGHT_MIN)
@@ -148,6 +156,13 @@ mod tests {
             level = thresholds.level(Usage { used, charged }, level);
             assert_eq!(level, expected, "{used} used, {charged} charged");
         }
+    }
+
+    #[test]
+    fn lasting_wills_may_take_half_of_the_memory_that_an_exhausted_node_has_left() {
+        let thresholds = Thresholds::new(Some(8_000), Some(10_000));
+        assert!(thresholds.admits_lasting_wills(9_599));
+        assert!(!thresholds.admits_lasting_wills(9_600));
     }
 
     #[test]

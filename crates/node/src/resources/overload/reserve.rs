@@ -1,6 +1,7 @@
 //! The few connections that a node admits although it has no memory for more, because they can free some.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -19,19 +20,32 @@ const PLACE_BYTES: u64 = 40 * 1024;
 const PLACES_PER_MEMBER_MAX: u64 = PLACES / 4;
 /// The connections of a full reserve that one CONNECT checks for a place.
 const CHECKS_MAX: usize = 16;
-/// How long a connection with a backlog keeps its place while others wait. It may never acknowledge.
-const TURN: Duration = Duration::from_secs(10);
+/// The shortest time for which a connection with a backlog keeps its place while others wait.
+const TURN_MIN: Duration = Duration::from_secs(5);
+/// How often that time is doubled at most.
+const TURN_DOUBLINGS_MAX: u32 = 7;
+
+/// Returns the turn of the connection that joins as this `number`. A client may never acknowledge, or only
+/// after minutes. So every second turn is doubled, every fourth again, and so on, and a slow client that
+/// retries eventually gets enough time.
+fn turn(number: u64) -> Duration {
+    TURN_MIN.saturating_mul(1 << number.trailing_zeros().min(TURN_DOUBLINGS_MAX))
+}
 
 /// The connections that were admitted while memory was exhausted.
 #[derive(Debug, Default)]
-pub(super) struct Reserve(Mutex<VecDeque<Member>>);
+pub(super) struct Reserve {
+    members: Mutex<VecDeque<Member>>,
+    /// The number of connections that have joined.
+    joined: AtomicU64,
+}
 
 #[derive(Debug)]
 struct Member {
     client_id: ClientId,
     mailbox: Weak<Mailbox>,
     places: u64,
-    joined_at: Instant,
+    turn_ends_at: Instant,
 }
 
 impl Reserve {
@@ -44,7 +58,7 @@ impl Reserve {
         bytes: u64,
         has_backlog: impl Fn(&ClientId) -> bool,
     ) -> bool {
-        let mut members = self.0.lock();
+        let mut members = self.members.lock();
         members.retain(|member| member.mailbox.strong_count() > 0);
         let mut taken: u64 = members.iter().map(|member| member.places).sum();
         let mut checks = 0..CHECKS_MAX.min(members.len());
@@ -52,7 +66,7 @@ impl Reserve {
             let Some(member) = checks.next().and_then(|_| members.pop_front()) else {
                 return false;
             };
-            if member.joined_at.elapsed() < TURN && has_backlog(&member.client_id) {
+            if Instant::now() < member.turn_ends_at && has_backlog(&member.client_id) {
                 members.push_back(member);
                 continue;
             }
@@ -65,7 +79,7 @@ impl Reserve {
             client_id: client_id.clone(),
             mailbox: Arc::downgrade(mailbox),
             places: bytes.div_ceil(PLACE_BYTES).clamp(1, PLACES_PER_MEMBER_MAX),
-            joined_at: Instant::now(),
+            turn_ends_at: Instant::now() + turn(self.joined.fetch_add(1, Ordering::Relaxed)),
         });
         true
     }
@@ -130,10 +144,16 @@ mod tests {
         let next = mailbox();
         assert!(!reserve.join(&id(1_000), &next, 1, |_| true));
 
-        for member in reserve.0.lock().iter_mut() {
-            member.joined_at -= TURN;
+        for member in reserve.members.lock().iter_mut() {
+            member.turn_ends_at -= TURN_MIN;
         }
         assert!(reserve.join(&id(1_000), &next, 1, |_| true));
         assert_eq!(members.iter().filter(|it| it.is_closing()).count(), 1);
+    }
+
+    #[test]
+    fn most_turns_are_short_and_a_few_are_long() {
+        let seconds = [1, 2, 3, 4, 5, 64, 128, 256].map(|number| turn(number).as_secs());
+        assert_eq!(seconds, [5, 10, 5, 20, 5, 320, 640, 640]);
     }
 }
