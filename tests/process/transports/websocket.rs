@@ -3,12 +3,13 @@
 use bytes::BytesMut;
 use codec::{Decoder, Limits, Packet, ProtocolVersion, ReasonCode, encode};
 use testkit::ports::Port;
-use testkit::{Cluster, VERSIONS};
+use testkit::{Cluster, ConnectOptions, VERSIONS};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::TcpSocket;
 use tokio_rustls::rustls::version;
 
 use super::{IN_TIME, expect_rejected, listener, node, tcp, tls, transient};
+use crate::harness::bulk::Bulk;
 
 const BINARY: u8 = 0x2;
 const TEXT: u8 = 0x1;
@@ -455,4 +456,40 @@ async fn large_messages_pass_over_websockets() {
     assert!(
         matches!(publisher.packet(version).await, Packet::Puback(ack) if ack.packet_id.get() == 7)
     );
+}
+
+#[tokio::test]
+async fn a_client_that_stops_reading_for_a_while_gets_every_byte() {
+    const MESSAGES: u8 = 60;
+    let port = Port::reserve();
+    let name = "a_client_that_stops_reading_for_a_while_gets_every_byte";
+    let cluster = node(name, listener("ws", &port, "")).await;
+    let version = ProtocolVersion::V311;
+    let options = ConnectOptions::persistent("subscriber", version);
+    let connect = bytes(&Packet::Connect(Box::new(options.packet())), version);
+    let mut subscriber = Frames::open(tcp(port.address()).await).await;
+    subscriber.send(FINAL | BINARY, &connect).await;
+    subscriber.expect_connack(version).await;
+    // SUBSCRIBE to `t` at QoS 1 with id 1.
+    let subscribe = [0x82, 6, 0, 1, 0, 1, b't', 1];
+    subscriber.send(FINAL | BINARY, &subscribe).await;
+    subscriber.packet(version).await;
+
+    // Together, these exceed the kernel's buffers.
+    let payload = |first: u8| bytes::Bytes::from_iter((first..=250).cycle().take(200_000));
+    let mut publisher = Bulk::connect(cluster.mqtt(1), &transient("publisher")).await;
+    publisher.publish("t", 10, (0..MESSAGES).map(payload)).await;
+
+    let (mut decoder, mut input) = (testkit::wire::decoder(version), BytesMut::new());
+    let mut received = 0;
+    while received < MESSAGES {
+        match decoder.decode(&mut input).unwrap() {
+            Some(Packet::Publish(publish)) => {
+                assert!(publish.payload == payload(received));
+                received += 1;
+            }
+            Some(other) => panic!("{:?} instead of PUBLISH", other.packet_type()),
+            None => input.extend_from_slice(&subscriber.read_frame().await.unwrap().1),
+        }
+    }
 }

@@ -110,10 +110,9 @@ impl Wire {
     /// payloads, which are charged only once.
     pub(super) fn count(&mut self) -> usize {
         let received = self.input.len().saturating_add(self.alias_bytes);
-        let others = received.saturating_add(self.writer.buffered_bytes());
         self.share
-            .set(others.saturating_add(self.output.own_bytes()));
-        others.saturating_add(self.output.len())
+            .set(received.saturating_add(self.output.own_bytes()));
+        received.saturating_add(self.output.len())
     }
 
     /// Returns a view of the next packet in the input buffer.
