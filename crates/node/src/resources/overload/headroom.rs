@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) const HANDSHAKE_BYTES: u64 = 8 * 1024;
 /// The handshakes that may proceed without headroom. Only its CONNECT shows whether a client can free memory.
 const SPARE_HANDSHAKES: usize = 256;
-/// The most of those handshakes that one large CONNECT counts as.
+/// The most places that one large CONNECT takes of as many spare ones, each of [`HANDSHAKE_BYTES`].
 const SPARE_PER_CONNECT_MAX: u32 = 64;
 /// The memory of an open connection and its socket.
 const CONNECTION_BYTES: usize = 8 * 1024;
@@ -45,6 +45,8 @@ pub(super) struct Headroom {
     /// The value that `admitted` may reach, according to the last sample.
     admitted_max: AtomicU64,
     spare_handshakes: Arc<Semaphore>,
+    /// Separate, because new sockets would take each place before a CONNECT could take several.
+    spare_connects: Arc<Semaphore>,
 }
 
 /// The charges that were settled before a sample was taken, and that the sample therefore includes.
@@ -73,6 +75,7 @@ impl Headroom {
             settled: Arc::default(),
             admitted_max: AtomicU64::new(u64::MAX),
             spare_handshakes: Arc::new(Semaphore::new(SPARE_HANDSHAKES)),
+            spare_connects: Arc::new(Semaphore::new(SPARE_HANDSHAKES)),
         }
     }
 
@@ -87,7 +90,8 @@ impl Headroom {
         self.admitted_max.store(admitted_max, Ordering::Relaxed);
     }
 
-    /// Charges a handshake for `bytes` of memory. Returns `None` if its socket must be closed.
+    /// Charges a socket that was just accepted for [`HANDSHAKE_BYTES`], or its CONNECT for more. Returns
+    /// `None` if the socket must be closed.
     pub(super) fn charge_handshake(&self, bytes: u64) -> Option<HandshakePermit> {
         if let Some(charge) = self.try_charge(bytes) {
             return Some(HandshakePermit {
@@ -96,7 +100,12 @@ impl Headroom {
             });
         }
         let handshakes = u32::try_from(bytes.div_ceil(HANDSHAKE_BYTES)).unwrap_or(u32::MAX);
-        let spare = Arc::clone(&self.spare_handshakes)
+        let places = if handshakes > 1 {
+            &self.spare_connects
+        } else {
+            &self.spare_handshakes
+        };
+        let spare = Arc::clone(places)
             .try_acquire_many_owned(handshakes.min(SPARE_PER_CONNECT_MAX))
             .ok()?;
         Some(HandshakePermit {
@@ -174,9 +183,10 @@ mod tests {
     }
 
     #[test]
-    fn fewer_large_connects_proceed_beyond_the_headroom() {
+    fn a_few_large_connects_proceed_beyond_the_headroom_however_many_sockets_wait() {
         let headroom = Headroom::new();
         headroom.record_sample(headroom.settled(), 0);
+        let _sockets = permits_of(&headroom, HANDSHAKE_BYTES);
         let counts = [2 * HANDSHAKE_BYTES, 1 << 30].map(|bytes| permits_of(&headroom, bytes).len());
         assert_eq!(counts, [128, 4]);
     }
