@@ -1,8 +1,9 @@
 //! Charges each new connection for its memory until a sample has measured that memory.
 //!
 //! A connection is charged for its handshake when its socket is accepted, for a large CONNECT when that has
-//! arrived, and for its session when its CONNECT is admitted. It gets a copy of the session's subscriptions and messages in flight only
-//! after the CONNECT is committed, and thousands of other clients can be admitted in the meantime.
+//! arrived, and for its session when its CONNECT is admitted. It gets a copy of the session's
+//! subscriptions and messages in flight only after the CONNECT is committed, and thousands of other clients
+//! can be admitted in the meantime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) const HANDSHAKE_BYTES: u64 = 8 * 1024;
 /// The handshakes that may proceed without headroom. Only its CONNECT shows whether a client can free memory.
 const SPARE_HANDSHAKES: usize = 256;
-/// The most places that one large CONNECT takes of as many spare ones, each of [`HANDSHAKE_BYTES`].
+/// Without headroom, a large CONNECT takes one spare place for each [`HANDSHAKE_BYTES`], up to this many.
 const SPARE_PER_CONNECT_MAX: u32 = 64;
 /// The memory of an open connection and its socket.
 const CONNECTION_BYTES: usize = 8 * 1024;
@@ -45,7 +46,7 @@ pub(super) struct Headroom {
     /// The value that `admitted` may reach, according to the last sample.
     admitted_max: AtomicU64,
     spare_handshakes: Arc<Semaphore>,
-    /// Separate, because new sockets would take each place before a CONNECT could take several.
+    /// The places for large CONNECTs. If they were shared, new sockets would take each one first.
     spare_connects: Arc<Semaphore>,
 }
 

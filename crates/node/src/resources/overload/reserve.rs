@@ -32,7 +32,7 @@ fn turn(number: u64) -> Duration {
     TURN_MIN.saturating_mul(1 << number.trailing_zeros().min(TURN_DOUBLINGS_MAX))
 }
 
-/// The connections that were admitted while memory was exhausted.
+/// The connections that were admitted under pressure, although there was no headroom for them.
 #[derive(Debug, Default)]
 pub(super) struct Reserve {
     members: Mutex<VecDeque<Member>>,
