@@ -12,7 +12,6 @@ use tokio_rustls::server::TlsStream;
 use super::websocket::WebSocket;
 
 /// The most bytes that TLS and WebSocket are given before they have passed the earlier ones to the socket.
-/// The budget for buffers leaves them out, because every slow reader of a broadcast holds that much.
 const LAYER_BYTES_MAX: usize = 16 * 1024;
 
 /// The MQTT byte stream of a connection.
@@ -103,6 +102,15 @@ impl Writer {
     /// Returns whether TLS or WebSocket may have buffered bytes that need a flush.
     pub(crate) fn is_unflushed(&self) -> bool {
         self.is_unflushed
+    }
+
+    /// Returns about how much memory TLS and WebSocket hold because the socket is full.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        if self.is_unflushed {
+            LAYER_BYTES_MAX
+        } else {
+            0
+        }
     }
 
     /// Writes a part of `output`, or flushes earlier writes if `output` is empty. Cancel-safe.
