@@ -16,4 +16,5 @@ mod open_files;
 mod overload;
 mod placeholders;
 mod slow_links;
+mod slow_websockets;
 mod sockets;
