@@ -204,7 +204,6 @@ impl Connection {
         if mem::replace(&mut self.inbox.reported, behind) != behind {
             self.mailbox.set_unsent(behind);
         }
-        self.wire.counts_layers = self.broker.resources.overload.is_memory_low();
         let buffered = self.wire.count().saturating_add(self.sender.unsent_bytes());
         self.mailbox.set_buffered(buffered);
         let (traffic, owed) = (&self.mailbox.traffic, self.sender.unacknowledged());

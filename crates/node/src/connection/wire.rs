@@ -83,9 +83,6 @@ pub(super) struct Wire {
     pub(super) last_bytes: Instant,
     /// The bytes of the client's Topic Aliases that are charged with the buffers.
     pub(super) alias_bytes: usize,
-    /// Whether the buffers of TLS and WebSocket are charged. Every slow reader of a broadcast fills them,
-    /// and should be closed for that only when memory is short.
-    pub(super) counts_layers: bool,
     /// The buffers' share of the node's buffer budget.
     pub(super) share: Share,
 }
@@ -105,7 +102,6 @@ impl Wire {
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
             alias_bytes: 0,
-            counts_layers: false,
             share: Share::new(budget),
         }
     }
@@ -113,13 +109,10 @@ impl Wire {
     /// Charges the buffers to the budget, and returns their total size. That includes shared
     /// payloads, which are charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let mut others = self.input.len().saturating_add(self.alias_bytes);
-        if self.counts_layers {
-            others = others.saturating_add(self.writer.buffered_bytes());
-        }
+        let received = self.input.len().saturating_add(self.alias_bytes);
         self.share
-            .set(others.saturating_add(self.output.own_bytes()));
-        others.saturating_add(self.output.len())
+            .set(received.saturating_add(self.output.own_bytes()));
+        received.saturating_add(self.output.len())
     }
 
     /// Returns a view of the next packet in the input buffer.

@@ -12,7 +12,9 @@ use tokio_rustls::server::TlsStream;
 use super::websocket::WebSocket;
 
 /// The most bytes that TLS and WebSocket are given before they have passed the earlier ones to the socket.
-const LAYER_BYTES_MAX: usize = 16 * 1024;
+/// Every slow reader of a broadcast holds that much outside the budget for buffers. With their headers,
+/// these bytes fit into an allocation of 4 KiB.
+const LAYER_BYTES_MAX: usize = 4_000;
 
 /// The MQTT byte stream of a connection.
 #[derive(Debug)]
@@ -102,15 +104,6 @@ impl Writer {
     /// Returns whether TLS or WebSocket may have buffered bytes that need a flush.
     pub(crate) fn is_unflushed(&self) -> bool {
         self.is_unflushed
-    }
-
-    /// Returns about how much memory TLS and WebSocket hold because the socket is full.
-    pub(crate) fn buffered_bytes(&self) -> usize {
-        if self.is_unflushed {
-            LAYER_BYTES_MAX
-        } else {
-            0
-        }
     }
 
     /// Writes a part of `output`, or flushes earlier writes if `output` is empty. Cancel-safe.
