@@ -1,25 +1,25 @@
-//! The output that WebSocket buffers for a slow reader counts toward `limits.buffers_max_bytes` only
-//! under memory pressure.
+//! WebSocket buffers little output for a client that does not read.
 
 use std::time::Duration;
 
 use bytes::BytesMut;
 use codec::{Packet, ProtocolVersion, Qos};
 use testkit::ports::Port;
-use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until, wire};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wire};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::timeout;
 
-use super::in_flight::set_shortage;
 use crate::harness::bulk::{Bulk, subscribe_at};
 use crate::harness::scene::options;
 use crate::transports::{listener, tcp, websocket};
 
-/// The 16 KiB of each subscriber add up to more than the limit below.
-const SUBSCRIBERS: usize = 400;
-const LIMITS: &str = "memory_high = \"256MiB\"\nbuffers_max_bytes = \"4MiB\"";
+const SUBSCRIBERS: usize = 1_500;
+/// Less than the subscribers buffer together, so the node would close some if it counted their buffers.
+const LIMITS: &str = "buffers_max_bytes = \"4MiB\"";
+/// Buffers of 16 KiB would take about 33 MiB.
+const GROWTH_BYTES_MAX: u64 = 22 << 20;
 /// More than the sockets of a subscriber hold.
-const PAYLOAD_BYTES: usize = 1_000_000;
+const PAYLOAD_BYTES: usize = 500_000;
 /// Several times as long as a node may stay above its limit for buffers.
 const STALL: Duration = Duration::from_secs(2);
 const IN_TIME: Duration = Duration::from_secs(60);
@@ -51,28 +51,25 @@ async fn subscribe(port: &Port, number: usize) -> DuplexStream {
     stream
 }
 
-async fn closed_for_overload(cluster: &Cluster) -> f64 {
-    let closed = "holdfast_connections_closed_total";
-    cluster.metric(1, closed, ("reason", "overload")).await
-}
-
 #[tokio::test]
-async fn slow_readers_of_a_broadcast_are_closed_only_under_memory_pressure() {
-    let name = "slow_readers_of_a_broadcast_are_closed_only_under_memory_pressure";
+async fn slow_readers_of_a_broadcast_take_little_memory_and_stay_connected() {
+    let name = "slow_readers_of_a_broadcast_take_little_memory_and_stay_connected";
     let port = Port::reserve();
     let single = ClusterOptions {
         nodes: 1,
         listeners: listener("ws", &port, ""),
         limits: LIMITS,
+        alone: true,
         ..options()
     };
-    let mut cluster = Cluster::start(name, single).await;
+    let cluster = Cluster::start(name, single).await;
     let sender = ConnectOptions::transient("sender", VERSION);
     let mut sender = Bulk::connect(cluster.mqtt(1), &sender).await;
     let mut subscribers = Vec::new();
     for number in 0..SUBSCRIBERS {
         subscribers.push(subscribe(&port, number).await);
     }
+    let peak_before = cluster.peak_resident_bytes(1);
 
     assert!(sender.flood("all", PAYLOAD_BYTES, 1).await);
     let_pass(STALL).await;
@@ -82,17 +79,6 @@ async fn slow_readers_of_a_broadcast_are_closed_only_under_memory_pressure() {
             other => panic!("{other:?} instead of PUBLISH"),
         }
     }
-    assert!(closed_for_overload(&cluster).await < 0.5);
-
-    // The kernel has enlarged the receive buffers of these sockets, so new subscribers replace them.
-    subscribers.clear();
-    for number in SUBSCRIBERS..2 * SUBSCRIBERS {
-        subscribers.push(subscribe(&port, number).await);
-    }
-    set_shortage(&mut cluster, true).await;
-    assert!(sender.flood("all", PAYLOAD_BYTES, 1).await);
-    wait_until("subscribers are closed", IN_TIME, async || {
-        closed_for_overload(&cluster).await > 0.5
-    })
-    .await;
+    let growth = cluster.peak_resident_bytes(1) - peak_before;
+    assert!(growth < GROWTH_BYTES_MAX, "{growth} bytes");
 }
