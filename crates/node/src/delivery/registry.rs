@@ -232,9 +232,9 @@ impl Registry {
             .collect()
     }
 
-    /// Returns the open connections.
-    pub(crate) fn connections(&self) -> Vec<ConnectionId> {
-        self.mailboxes.iter().map(|entry| *entry.key()).collect()
+    /// Returns the number of open connections.
+    pub(crate) fn connection_count(&self) -> usize {
+        self.mailboxes.len()
     }
 
     /// Makes every connection examine the state of the node.
