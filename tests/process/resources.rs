@@ -18,3 +18,4 @@ mod placeholders;
 mod slow_links;
 mod slow_websockets;
 mod sockets;
+mod stuck_buffers;

@@ -307,7 +307,7 @@ impl Connection {
         let output = &self.wire.output;
         let deliveries = output.len().saturating_sub(output.response_bytes());
         self.output_limit()
-            .min(output.delivery_bytes_max())
+            .min(output.delivery_bytes_max(&self.broker.resources.pressure.budget))
             .saturating_sub(deliveries)
     }
 

@@ -8,7 +8,6 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use bytes::BytesMut;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::task::yield_now;
@@ -40,10 +39,12 @@ impl Connection {
         let mut timer = pin!(sleep_until(check_at));
         let (mut gauge, mut has_fired) = (BlockedGauge::default(), false);
         loop {
+            let input_bytes = self.wire.input.len();
             let (held, expires_at) = match self.pass() {
                 Ok(passed) => passed,
                 Err(end) => return end,
             };
+            self.wire.release_processed_input(input_bytes);
             if let Some(end) = self.end_of_drain().or_else(|| self.end_of_input()) {
                 return end;
             }
@@ -51,10 +52,6 @@ impl Connection {
                 // The backlog of a disconnected client may be large, so let other tasks run.
                 yield_now().await;
                 continue;
-            }
-            if self.wire.input.is_empty() {
-                // Release the backing buffer: it may be large, and the client may now go idle.
-                self.wire.input = BytesMut::new();
             }
             let reading = self.reading();
             let can_continue = reading.has_work || (held && self.can_process_mail());

@@ -5,6 +5,9 @@
 //!
 //! A large payload is not copied into the buffer. Its recipients share it, and each writes
 //! one slice per turn, so that a broadcast neither multiplies its memory nor occupies the node.
+//!
+//! While the node's buffer budget is full, a connection copies no more than it may hold uncounted.
+//! One broadcast can fill thousands of buffers before the first connection is closed.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,10 +24,10 @@ use codec::{
 };
 use tokio::io::AsyncWrite as _;
 
-use crate::delivery::budget::{BufferBudget, SharedPayload};
+use crate::delivery::budget::{BufferBudget, LARGE_BYTES, SharedPayload};
 use crate::transport::Writer;
 
-/// Size from which a payload is shared instead of copied.
+/// Size from which a payload is shared instead of copied. While the budget is full, it is [`LARGE_BYTES`].
 const SHARED_BYTES_MIN: usize = 16 * 1024;
 /// Bytes of shared payloads that a connection writes per turn.
 const SLICE_BYTES: usize = 64 * 1024;
@@ -32,6 +35,8 @@ const SLICE_BYTES: usize = 64 * 1024;
 const CONGESTED_BYTES: usize = 16 * 1024;
 /// That size doubles at most this often while the socket takes everything.
 const DOUBLINGS_MAX: u8 = 6;
+/// The size up to which deliveries fill any buffer while the budget is full.
+const FULL_BUDGET_BYTES: usize = 2 * 1024;
 
 thread_local! {
     /// The slice that is being written, so that a connection whose socket is full holds no copy of it.
@@ -119,7 +124,16 @@ impl Output {
     }
 
     /// Returns the size up to which deliveries may fill the buffer.
-    pub(super) fn delivery_bytes_max(&self) -> usize {
+    pub(super) fn delivery_bytes_max(&self, budget: &BufferBudget) -> usize {
+        if budget.is_full() {
+            FULL_BUDGET_BYTES
+        } else {
+            self.socket_bytes_max()
+        }
+    }
+
+    /// Returns the size that suits the recent speed of the socket.
+    fn socket_bytes_max(&self) -> usize {
         CONGESTED_BYTES << self.doublings
     }
 
@@ -160,7 +174,12 @@ impl Output {
         version: ProtocolVersion,
         budget: &Arc<BufferBudget>,
     ) -> Result<(), EncodeError> {
-        if message.payload.len() < SHARED_BYTES_MIN {
+        let shared_bytes_min = if budget.is_full() {
+            LARGE_BYTES
+        } else {
+            SHARED_BYTES_MIN
+        };
+        if message.payload.len() < shared_bytes_min {
             return encode_publish(header, message, version, self.end());
         }
         encode_publish_head(header, message, version, self.end())?;
@@ -191,8 +210,6 @@ impl Output {
         }
         if self.is_empty() {
             self.clear();
-        } else if self.ready.is_empty() {
-            self.ready = BytesMut::new();
         }
         Ok(written)
     }
@@ -227,9 +244,11 @@ impl Output {
     fn record_write(&mut self, written: usize, is_congested: bool) {
         if is_congested {
             self.doublings = 0;
-        } else if written >= self.delivery_bytes_max() / 2 {
+        } else if written >= self.socket_bytes_max() / 2 {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 2);
         }
+        // The budget counts only the unwritten bytes, so they must not keep a larger buffer alive.
+        self.ready = BytesMut::from(self.ready.as_ref());
         self.responses.written(written, self.len());
         self.written = (self.written).wrapping_add(written.try_into().unwrap_or(u64::MAX));
     }
@@ -269,6 +288,7 @@ mod tests {
     use codec::{MessageProperties, Qos, TopicForm, TopicName};
 
     use super::*;
+    use crate::delivery::budget::UNCOUNTED_MAX;
 
     const HEADER: PublishHeader<'_> = PublishHeader {
         dup: false,
@@ -329,7 +349,7 @@ mod tests {
 
     fn fill(output: &mut Output) {
         let budget = BufferBudget::new(usize::MAX);
-        while output.len() < output.delivery_bytes_max() {
+        while output.len() < output.delivery_bytes_max(&budget) {
             let published = output.publish(&HEADER, &message(100), ProtocolVersion::V5, &budget);
             published.unwrap();
         }
@@ -341,7 +361,31 @@ mod tests {
         for (taken, expected) in [(usize::MAX, 64), (usize::MAX, 256), (1_000, 16)] {
             fill(&mut output);
             write(&mut output, taken);
-            assert_eq!(output.delivery_bytes_max(), expected << 10);
+            assert_eq!(output.socket_bytes_max(), expected << 10);
+        }
+    }
+
+    #[test]
+    fn the_rest_of_a_write_does_not_keep_the_whole_buffer() {
+        let mut output = Output::default();
+        fill(&mut output);
+        let taken = output.len() - 100;
+        write(&mut output, taken);
+        assert_eq!(output.len(), 100);
+        assert!(!output.ready.try_reclaim(UNCOUNTED_MAX));
+    }
+
+    #[test]
+    fn a_full_budget_limits_the_copies_to_what_is_not_counted() {
+        let budget = BufferBudget::new(0);
+        for bytes in [1, 100, LARGE_BYTES - 1, LARGE_BYTES, SHARED_BYTES_MIN - 1] {
+            let mut output = Output::default();
+            while output.len() < output.delivery_bytes_max(&budget) {
+                let published =
+                    output.publish(&HEADER, &message(bytes), ProtocolVersion::V5, &budget);
+                published.unwrap();
+            }
+            assert!((1..=UNCOUNTED_MAX).contains(&output.own_bytes()), "{bytes}");
         }
     }
 

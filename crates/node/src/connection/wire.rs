@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 
 use crate::connection::output::Output;
-use crate::delivery::budget::{BufferBudget, Share};
+use crate::delivery::budget::{BufferBudget, Share, UNCOUNTED_MAX};
 use crate::metrics::count::{self, PacketCounts};
 use crate::transport::{Reader, Transport, Writer, discard};
 
@@ -113,6 +113,15 @@ impl Wire {
         self.share
             .set(received.saturating_add(self.output.own_bytes()));
         received.saturating_add(self.output.len())
+    }
+
+    /// Moves a short rest of the input, which had `bytes_before`, to a buffer of its own. The budget counts
+    /// only that rest, so the rest must not keep the processed packets alive while the client is idle.
+    pub(super) fn release_processed_input(&mut self, bytes_before: usize) {
+        let processed = bytes_before.saturating_sub(self.input.len());
+        if self.input.len() <= processed.max(UNCOUNTED_MAX) {
+            self.input = BytesMut::from(self.input.as_ref());
+        }
     }
 
     /// Returns a view of the next packet in the input buffer.

@@ -18,10 +18,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::delivery::turn::TurnQueue;
 
-/// Granularity of a share, so that a busy connection rarely updates the shared counter.
-const SHARE_STEP: usize = 16 * 1024;
 /// Bytes that a connection may use without being counted.
-const UNCOUNTED_MAX: usize = 4 * 1024;
+pub(crate) const UNCOUNTED_MAX: usize = 4 * 1024;
+/// Granularity of a share, so that a connection does not update the shared counter for every message.
+const SHARE_STEP: usize = UNCOUNTED_MAX;
 /// Size from which a message's content is counted once. Smaller messages count once per recipient.
 pub(crate) const LARGE_BYTES: usize = 1024;
 /// Cost of a queued message in addition to its content: its mail or queue entry, and part of its
@@ -272,12 +272,12 @@ mod tests {
         for (held, counted) in [
             (0, 0),
             (UNCOUNTED_MAX, 0),
-            (UNCOUNTED_MAX + 1, SHARE_STEP),
-            (SHARE_STEP + 1, 2 * SHARE_STEP),
+            (UNCOUNTED_MAX + 1, 2 * SHARE_STEP),
+            (2 * SHARE_STEP + 1, 3 * SHARE_STEP),
             // One spare step is kept for future growth.
-            (SHARE_STEP, 2 * SHARE_STEP),
+            (2 * SHARE_STEP, 3 * SHARE_STEP),
             (10 * SHARE_STEP, 10 * SHARE_STEP),
-            (SHARE_STEP, SHARE_STEP),
+            (2 * SHARE_STEP, 2 * SHARE_STEP),
             (0, 0),
             (7 * SHARE_STEP, 7 * SHARE_STEP),
         ] {

@@ -376,14 +376,6 @@ impl Registry {
         (exact, wildcard, shared)
     }
 
-    /// Returns the bytes queued and buffered for each connection.
-    pub(crate) fn held_bytes(&self) -> Vec<(usize, Arc<Mailbox>)> {
-        let mailboxes = self.mailboxes.iter();
-        mailboxes
-            .map(|entry| (entry.held_bytes(), Arc::clone(entry.value())))
-            .collect()
-    }
-
     /// Makes this node reject live messages from the client's connections older than `epoch`.
     pub(crate) fn fence(&self, client_id: ClientId, epoch: Epoch) {
         let mut fences = self.fences.lock();
