@@ -248,7 +248,10 @@ impl Output {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 2);
         }
         // The budget counts only the unwritten bytes, so they must not keep a larger buffer alive.
-        self.ready = BytesMut::from(self.ready.as_ref());
+        // Copying a long rest after every write would take quadratic time.
+        if self.ready.len() <= written.max(CONGESTED_BYTES) {
+            self.ready = BytesMut::from(self.ready.as_ref());
+        }
         self.responses.written(written, self.len());
         self.written = (self.written).wrapping_add(written.try_into().unwrap_or(u64::MAX));
     }
@@ -373,6 +376,15 @@ mod tests {
         write(&mut output, taken);
         assert_eq!(output.len(), 100);
         assert!(!output.ready.try_reclaim(UNCOUNTED_MAX));
+    }
+
+    #[test]
+    fn a_long_rest_is_not_copied_after_a_short_write() {
+        let mut output = Output::default();
+        output.ready.resize(2 * CONGESTED_BYTES, 0);
+        let rest = output.ready.as_ptr().addr() + 100;
+        write(&mut output, 100);
+        assert_eq!(output.ready.as_ptr().addr(), rest);
     }
 
     #[test]
