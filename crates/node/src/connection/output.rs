@@ -6,8 +6,9 @@
 //! A large payload is not copied into the buffer. Its recipients share it, and each writes
 //! one slice per turn, so that a broadcast neither multiplies its memory nor occupies the node.
 //!
-//! While the node's buffer budget is full, a connection copies no more than it may hold uncounted.
-//! One broadcast can fill thousands of buffers before the first connection is closed.
+//! One broadcast can fill thousands of buffers before the first connection is closed. While the node's
+//! buffer budget is full, buffers therefore stay small, and smaller payloads are shared too. The topic
+//! and the properties of a message are always copied.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -115,8 +115,8 @@ impl Wire {
         received.saturating_add(self.output.len())
     }
 
-    /// Moves a short rest of the input, which had `bytes_before`, to a buffer of its own. The budget counts
-    /// only that rest, so the rest must not keep the processed packets alive while the client is idle.
+    /// Frees the memory of processed packets by copying the remaining input, if that is short, to a new
+    /// buffer. The budget counts only the remaining input. `bytes_before` is the length before processing.
     pub(super) fn release_processed_input(&mut self, bytes_before: usize) {
         let processed = bytes_before.saturating_sub(self.input.len());
         if self.input.len() <= processed.max(UNCOUNTED_MAX) {

@@ -20,7 +20,7 @@ use crate::delivery::turn::TurnQueue;
 
 /// Bytes that a connection may use without being counted.
 pub(crate) const UNCOUNTED_MAX: usize = 4 * 1024;
-/// Granularity of a share, so that a connection does not update the shared counter for every message.
+/// A connection's usage is rounded up to a multiple of this size, which reduces contention on the total.
 const SHARE_STEP: usize = UNCOUNTED_MAX;
 /// Size from which a message's content is counted once. Smaller messages count once per recipient.
 pub(crate) const LARGE_BYTES: usize = 1024;
