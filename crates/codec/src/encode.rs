@@ -1,6 +1,7 @@
 //! Encodes packets into bytes.
 
 use std::num::NonZeroU16;
+use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
@@ -96,15 +97,32 @@ pub fn encode_publish_head(
     version: ProtocolVersion,
     out: &mut BytesMut,
 ) -> Result<(), EncodeError> {
+    encode_publish_head_with_ranges(header, message, version, out).map(drop)
+}
+
+/// Like [`encode_publish_head`], but also returns the two ranges of `out` that can be long and do not
+/// depend on the recipient: the Topic Name, and then the strings and binary data among the properties.
+/// Either range can be empty.
+///
+/// # Errors
+/// As [`encode_publish`].
+#[doc(hidden)]
+pub fn encode_publish_head_with_ranges(
+    header: &PublishHeader<'_>,
+    message: &Message,
+    version: ProtocolVersion,
+    out: &mut BytesMut,
+) -> Result<[Range<usize>; 2], EncodeError> {
     let transmission = Transmission::of_message(header, message);
     let mut counter = Writer::counting();
     transmission.write(version, &mut counter);
     let remaining_length = check_length(counter.finish()?)?;
     out.put_u8(first_byte_of_publish(transmission.flags()));
-    let mut writer = Writer::writing(out);
-    writer.variable_byte_integer(remaining_length);
-    transmission.write_head(version, &mut writer);
-    Ok(())
+    Writer::writing(out).variable_byte_integer(remaining_length);
+    let start = out.len();
+    out.reserve(remaining_length - message.payload.len());
+    transmission.write_head(version, &mut Writer::writing(out));
+    Ok(transmission.content_ranges(version, start..out.len()))
 }
 
 /// Returns the number of bytes that [`encode_publish`] would append, for comparison with the

@@ -50,8 +50,8 @@ mod topic;
 pub use client_id::ClientId;
 pub use decode::{Decoder, Limits};
 pub use encode::{
-    PublishHeader, TopicForm, encode, encode_publish, encode_publish_head, encoded_len,
-    encoded_publish_len,
+    PublishHeader, TopicForm, encode, encode_publish, encode_publish_head,
+    encode_publish_head_with_ranges, encoded_len, encoded_publish_len,
 };
 pub use error::{DecodeError, EncodeError};
 pub use message::{Message, MessageProperties, PayloadFormat};

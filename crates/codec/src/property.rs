@@ -472,6 +472,12 @@ impl Writer<'_> {
         let format = properties.payload_format_indicator;
         self.property_u8(Id::PayloadFormatIndicator, format.map(PayloadFormat::as_u8));
         self.property_u32(Id::MessageExpiryInterval, expiry_interval);
+        self.variable_size_properties(properties);
+    }
+
+    /// Writes the strings and the binary data, which are the last of the properties of a message.
+    pub(crate) fn variable_size_properties(&mut self, properties: &MessageProperties) {
+        use PropertyId as Id;
         self.property_utf8(Id::ContentType, properties.content_type.as_ref());
         let response_topic = properties.response_topic.as_ref();
         self.property_binary(Id::ResponseTopic, response_topic.map(TopicName::as_bytes));

@@ -1,7 +1,7 @@
 //! Messages with many subscribers, and clients with many subscriptions.
 
 use bytes::Bytes;
-use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
+use codec::{Packet, ProtocolVersion, Qos, ReasonCode, Utf8};
 use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until, wire};
 
@@ -65,6 +65,37 @@ async fn a_large_broadcast_is_buffered_once_for_all_subscribers() {
     let closed = "holdfast_connections_closed_total";
     let closed = cluster.metric(1, closed, ("reason", "overload")).await;
     assert!(closed < 1.0, "{closed}");
+}
+
+#[tokio::test]
+async fn a_long_topic_and_large_properties_are_buffered_once_for_all_subscribers() {
+    let name = "a_long_topic_and_large_properties_are_buffered_once_for_all_subscribers";
+    let options = ClusterOptions {
+        limits: "buffers_max_bytes = \"8MiB\"",
+        ..one_node()
+    };
+    let cluster = Cluster::start(name, options).await;
+    let mut sender = Bulk::connect(cluster.mqtt(1), &transient("sender".to_owned())).await;
+    let topic = format!("all/{}", "t".repeat(60_000));
+    let mut publish = message(&topic, Qos::AtLeastOnce, 1, Bytes::from("payload"));
+    let text = |text: &str| Utf8::try_from(text).unwrap();
+    publish.properties.user_properties = vec![(text("name"), text(&"v".repeat(60_000))); 14];
+    publish.properties.correlation_data = Some(vec![7; 60_000].into());
+    let peak_before = cluster.peak_resident_bytes(1);
+    for session in [transient, persistent] {
+        let subscribers = subscribers(&cluster, session, "all/#", Qos::AtLeastOnce).await;
+        sender.send(&Packet::Publish(publish.clone())).await;
+        assert!(matches!(sender.recv().await, Some(Packet::Puback(_))));
+        // One at a time, so that the others are slow.
+        for mut subscriber in subscribers {
+            let received = subscriber.take().await.expect("the subscriber is served");
+            assert!(received.topic == publish.topic && received.properties == publish.properties);
+            assert_eq!(received.payload, publish.payload);
+        }
+    }
+    // A copy for each subscriber would take over 250 MiB.
+    let growth = cluster.peak_resident_bytes(1) - peak_before;
+    assert!(growth < 64 << 20, "{growth} bytes");
 }
 
 /// Publishes QoS 2 messages to `all` in one write, so that they wait in the fan-out queue. Returns their

@@ -1,6 +1,7 @@
 //! PUBLISH (section 3.3).
 
 use std::num::NonZeroU16;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -193,6 +194,25 @@ impl<'a> Transmission<'a> {
         }
     }
 
+    /// Returns where [`write_head`](Self::write_head) has put the Topic Name and the properties of
+    /// variable size, if it has written the range `head` of a buffer.
+    pub(crate) fn content_ranges(
+        &self,
+        version: ProtocolVersion,
+        head: Range<usize>,
+    ) -> [Range<usize>; 2] {
+        let topic_start = head.start + size_of::<u16>();
+        let topic_end = topic_start + self.topic.map_or(0, |topic| topic.as_bytes().len());
+        let (mut properties, mut identifiers) = (Writer::counting(), Writer::counting());
+        if version == ProtocolVersion::V5 {
+            properties.variable_size_properties(self.properties);
+            self.write_subscription_identifiers(&mut identifiers);
+        }
+        let properties_end = head.end - identifiers.written();
+        let properties_start = properties_end - properties.written();
+        [topic_start..topic_end, properties_start..properties_end]
+    }
+
     fn check(&self, version: ProtocolVersion) -> Result<(), EncodeError> {
         if (self.qos == Qos::AtMostOnce) != self.packet_id.is_none() {
             return Err(EncodeError::PacketIdMismatch);
@@ -211,6 +231,10 @@ impl<'a> Transmission<'a> {
         let topic_alias = self.topic_alias.map(NonZeroU16::get);
         writer.property_u16(PropertyId::TopicAlias, topic_alias);
         writer.message_properties(self.properties, self.expiry_interval);
+        self.write_subscription_identifiers(writer);
+    }
+
+    fn write_subscription_identifiers(&self, writer: &mut Writer<'_>) {
         for id in self.subscription_identifiers {
             writer.property_subscription_identifier(*id);
         }

@@ -3,12 +3,12 @@
 //! Deliveries enter the buffer only as fast as the socket takes them, so that a response to the client
 //! waits behind few of them. Unread responses are counted separately, and only they stop the input.
 //!
-//! A large payload is not copied into the buffer. Its recipients share it, and each writes
-//! one slice per turn, so that a broadcast neither multiplies its memory nor occupies the node.
+//! A large payload, a long topic and large properties are not copied into the buffer. Their recipients share
+//! them, and each writes one slice per turn, so that a broadcast neither multiplies its memory nor occupies
+//! the node.
 //!
 //! One broadcast can fill thousands of buffers before the first connection is closed. While the node's
-//! buffer budget is full, buffers therefore stay small, and smaller payloads are shared too. The topic
-//! and the properties of a message are always copied.
+//! buffer budget is full, buffers therefore stay small, and smaller content is shared too.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,16 +21,16 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use codec::{
     EncodeError, Message, Packet, ProtocolVersion, PublishHeader, encode, encode_publish,
-    encode_publish_head,
+    encode_publish_head_with_ranges,
 };
 use tokio::io::AsyncWrite as _;
 
-use crate::delivery::budget::{BufferBudget, LARGE_BYTES, SharedPayload};
+use crate::delivery::budget::{BufferBudget, LARGE_BYTES, SharedContent};
 use crate::transport::Writer;
 
-/// Size from which a payload is shared instead of copied. While the budget is full, it is [`LARGE_BYTES`].
+/// Size from which content is shared instead of copied. While the budget is full, it is [`LARGE_BYTES`].
 const SHARED_BYTES_MIN: usize = 16 * 1024;
-/// Bytes of shared payloads that a connection writes per turn.
+/// Bytes of shared content that a connection writes per turn.
 const SLICE_BYTES: usize = 64 * 1024;
 /// The size up to which deliveries fill the buffer of a congested socket.
 const CONGESTED_BYTES: usize = 16 * 1024;
@@ -79,18 +79,18 @@ impl Responses {
     }
 }
 
-/// A shared payload, and the packets that follow it.
+/// Shared content, and the bytes that follow it.
 #[derive(Debug)]
 struct Part {
-    payload: Arc<SharedPayload>,
-    /// Bytes of the payload that were written.
+    content: Arc<SharedContent>,
+    /// Bytes of the content that were written.
     taken: usize,
     after: BytesMut,
 }
 
 impl Part {
     fn rest(&self) -> &[u8] {
-        self.payload.bytes.get(self.taken..).unwrap_or_default()
+        self.content.bytes.get(self.taken..).unwrap_or_default()
     }
 }
 
@@ -101,7 +101,7 @@ impl Output {
         shared.fold(self.own_bytes(), usize::saturating_add)
     }
 
-    /// Returns the number of bytes to write that are not part of a shared payload.
+    /// Returns the number of bytes to write that are not shared.
     pub(super) fn own_bytes(&self) -> usize {
         let after = self.parts.iter().map(|part| part.after.len());
         after.fold(self.ready.len(), usize::saturating_add)
@@ -180,16 +180,39 @@ impl Output {
         } else {
             SHARED_BYTES_MIN
         };
-        if message.payload.len() < shared_bytes_min {
+        let (memory_bytes, payload) = (message.memory_bytes(), &message.payload);
+        if memory_bytes < shared_bytes_min {
             return encode_publish(header, message, version, self.end());
         }
-        encode_publish_head(header, message, version, self.end())?;
+        let mut head = BytesMut::new();
+        let ranges = encode_publish_head_with_ranges(header, message, version, &mut head)?;
+        let mut taken = 0;
+        for range in ranges {
+            if range.len() >= shared_bytes_min {
+                let before = head.split_to(range.start.saturating_sub(taken));
+                self.end().extend_from_slice(&before);
+                self.append_shared(budget.share_copy(&head.split_to(range.len())));
+                taken = range.end;
+            }
+        }
+        self.end().extend_from_slice(&head);
+        if payload.len() < shared_bytes_min {
+            self.end().extend_from_slice(payload);
+        } else if payload.len() < memory_bytes / 2 {
+            // The payload can be a slice of a buffer with the whole message, most of which is not counted.
+            self.append_shared(budget.share_copy(payload));
+        } else {
+            self.append_shared(budget.share(payload));
+        }
+        Ok(())
+    }
+
+    fn append_shared(&mut self, content: Arc<SharedContent>) {
         self.parts.push_back(Part {
-            payload: budget.share_payload(&message.payload),
+            content,
             taken: 0,
             after: BytesMut::new(),
         });
-        Ok(())
     }
 
     /// Writes some of the output, or flushes `writer` if there is none. Frees the buffers once they
@@ -200,8 +223,8 @@ impl Output {
             && let Some(part) = self.parts.front()
         {
             if !std::mem::replace(&mut self.has_waited, true) {
-                // Boxed, so that it takes no memory in connections without large payloads.
-                Box::pin(part.payload.turn()).await;
+                // Boxed, so that it takes no memory in connections without large messages.
+                Box::pin(part.content.turn()).await;
             }
             written = poll_fn(|context| self.poll_write_slice(context, writer)).await?;
             self.has_waited = false;
@@ -274,9 +297,9 @@ impl Output {
         while bytes > 0
             && let Some(part) = self.parts.front_mut()
         {
-            let of_payload = bytes.min(part.rest().len());
-            part.taken = part.taken.saturating_add(of_payload);
-            bytes = bytes.saturating_sub(of_payload);
+            let of_content = bytes.min(part.rest().len());
+            part.taken = part.taken.saturating_add(of_content);
+            bytes = bytes.saturating_sub(of_content);
             if let Some(part) = self.parts.pop_front_if(|part| part.rest().is_empty()) {
                 self.ready = part.after;
                 let of_after = bytes.min(self.ready.len());
@@ -289,7 +312,11 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
-    use codec::{MessageProperties, Qos, TopicForm, TopicName};
+    use std::num::NonZeroU16;
+
+    use codec::{
+        MessageProperties, PacketId, Qos, SubscriptionIdentifier, TopicForm, TopicName, Utf8,
+    };
 
     use super::*;
     use crate::delivery::budget::UNCOUNTED_MAX;
@@ -342,6 +369,81 @@ mod tests {
                 written.extend_from_slice(&slice);
             }
             assert!(written == expected);
+        }
+    }
+
+    /// Returns a message whose topic, properties and payload each have about this many bytes.
+    fn message_of([topic_bytes, property_bytes, payload_bytes]: [usize; 3]) -> Message {
+        let text = |letter: &str, bytes| Utf8::try_from(letter.repeat(bytes).as_str()).unwrap();
+        let mut message = message(payload_bytes);
+        message.topic = TopicName::try_from(text("t", topic_bytes)).unwrap();
+        message.properties.message_expiry_interval = Some(60);
+        message.properties.content_type = Some(text("c", property_bytes / 2));
+        let pair = (text("n", 1), text("v", property_bytes / 2));
+        message.properties.user_properties = vec![pair];
+        message
+    }
+
+    fn drain(mut output: Output) -> Vec<u8> {
+        let (mut written, mut slice) = (Vec::new(), Vec::new());
+        while !output.is_empty() {
+            written.extend_from_slice(&output.ready.split());
+            output.copy_slice(&mut slice);
+            output.advance(slice.len());
+            written.extend_from_slice(&slice);
+        }
+        written
+    }
+
+    #[test]
+    fn recipients_with_different_headers_share_every_large_part_of_a_message() {
+        const SIZE: usize = SHARED_BYTES_MIN;
+        let identifiers = [1, 70_000].map(|id| SubscriptionIdentifier::new(id).unwrap());
+        let other = PublishHeader {
+            qos: Qos::AtLeastOnce,
+            packet_id: Some(PacketId::MIN),
+            topic_form: TopicForm::DefineAlias(NonZeroU16::MIN),
+            waited_s: 7,
+            subscription_identifiers: &identifiers,
+            ..HEADER
+        };
+        let aliased = PublishHeader {
+            topic_form: TopicForm::Alias(NonZeroU16::MIN),
+            ..other
+        };
+        let recipients = [
+            (HEADER, ProtocolVersion::V5),
+            (HEADER, ProtocolVersion::V311),
+            (other, ProtocolVersion::V5),
+            (aliased, ProtocolVersion::V5),
+        ];
+        for large_parts in 0..8_usize {
+            let sizes = [1, 2, 4].map(|part| if large_parts & part > 0 { SIZE } else { 9 });
+            let budget = BufferBudget::new(usize::MAX);
+            let outputs = recipients.map(|(header, version)| {
+                let (mut output, mut expected) = (Output::default(), BytesMut::new());
+                let message = message_of(sizes);
+                output.publish(&header, &message, version, &budget).unwrap();
+                encode_publish(&header, &message, version, &mut expected).unwrap();
+                (output, expected)
+            });
+            assert!(budget.used() < sizes.iter().sum::<usize>() + 100);
+            for (output, expected) in outputs {
+                assert!(output.own_bytes() < 100, "{sizes:?}");
+                assert!(drain(output) == expected, "{sizes:?}");
+            }
+            assert_eq!(budget.used(), 0);
+        }
+    }
+
+    #[test]
+    fn a_payload_keeps_its_buffer_alive_only_if_it_is_at_least_half_of_the_message() {
+        for (property_bytes, is_kept) in [(19_000, true), (21_000, false)] {
+            let (mut output, budget) = (Output::default(), BufferBudget::new(usize::MAX));
+            let message = message_of([1, property_bytes, 20_000]);
+            let published = output.publish(&HEADER, &message, ProtocolVersion::V311, &budget);
+            published.unwrap();
+            assert_eq!(!message.payload.is_unique(), is_kept);
         }
     }
 

@@ -35,9 +35,9 @@ const CONCURRENT_TURNS_MAX: usize = 32;
 pub(crate) struct BufferBudget {
     max: AtomicUsize,
     used: AtomicUsize,
-    /// The payloads that connections are writing, each under two keys.
-    payloads: Mutex<HashMap<PayloadKey, Weak<SharedPayload>>>,
-    /// Shared by the fan-out queue and the connections that write a slice of a payload.
+    /// The content that connections are writing, each under two keys.
+    contents: Mutex<HashMap<ContentKey, Weak<SharedContent>>>,
+    /// Shared by the fan-out queue and the connections that write a slice of shared content.
     turns: TurnQueue,
 }
 
@@ -47,7 +47,7 @@ impl BufferBudget {
         Arc::new(Self {
             max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
-            payloads: Mutex::default(),
+            contents: Mutex::default(),
             turns: TurnQueue::new(CONCURRENT_TURNS_MAX),
         })
     }
@@ -98,28 +98,43 @@ impl BufferBudget {
         })
     }
 
-    /// Returns the copy of a payload that all connections write from. It is counted until its last
-    /// reference is dropped.
-    pub(crate) fn share_payload(self: &Arc<Self>, payload: &Bytes) -> Arc<SharedPayload> {
-        let find = |key| self.payloads.lock().get(&key).and_then(Weak::upgrade);
-        let address = PayloadKey::Address(payload.as_ptr().addr(), payload.len());
-        if let Some(known) = find(address) {
+    /// Returns the one buffer with these bytes that all connections write from. It is counted until its
+    /// last reference is dropped.
+    pub(crate) fn share(self: &Arc<Self>, bytes: &Bytes) -> Arc<SharedContent> {
+        let known = self.find(ContentKey::address_of(bytes));
+        known.unwrap_or_else(|| self.share_equal(bytes, || bytes.clone()))
+    }
+
+    /// Like [`share`](Self::share), but does not keep the buffer of `bytes` alive.
+    pub(crate) fn share_copy(self: &Arc<Self>, bytes: &[u8]) -> Arc<SharedContent> {
+        self.share_equal(bytes, || Bytes::copy_from_slice(bytes))
+    }
+
+    /// Finds equal content, because each connection has its own copy of a message that it read from disk.
+    /// If there is none, shares the result of `to_owned`.
+    fn share_equal(
+        self: &Arc<Self>,
+        bytes: &[u8],
+        to_owned: impl FnOnce() -> Bytes,
+    ) -> Arc<SharedContent> {
+        let hash = ContentKey::Hash(xxh3_64(bytes));
+        if let Some(known) = self.find(hash).filter(|known| known.bytes == bytes) {
             return known;
         }
-        // Each connection has its own copy of a payload that it read from disk.
-        let hash = PayloadKey::Hash(xxh3_64(payload));
-        if let Some(known) = find(hash).filter(|known| known.bytes == *payload) {
-            return known;
-        }
-        self.add(payload.len());
-        let shared = Arc::new(SharedPayload {
-            bytes: payload.clone(),
-            keys: [address, hash],
+        let bytes = to_owned();
+        self.add(bytes.len());
+        let shared = Arc::new(SharedContent {
+            keys: [ContentKey::address_of(&bytes), hash],
+            bytes,
             budget: Arc::clone(self),
         });
         let entries = shared.keys.map(|key| (key, Arc::downgrade(&shared)));
-        self.payloads.lock().extend(entries);
+        self.contents.lock().extend(entries);
         shared
+    }
+
+    fn find(&self, key: ContentKey) -> Option<Arc<SharedContent>> {
+        self.contents.lock().get(&key).and_then(Weak::upgrade)
     }
 
     /// Waits until the caller may do its next piece of broadcast work. Turns are granted in order,
@@ -137,38 +152,44 @@ impl BufferBudget {
     }
 }
 
-/// A payload that one or more connections are writing.
+/// The payload, the topic or the encoded properties of a message that one or more connections are writing.
 #[derive(Debug)]
-pub(crate) struct SharedPayload {
+pub(crate) struct SharedContent {
     pub(crate) bytes: Bytes,
-    keys: [PayloadKey; 2],
+    keys: [ContentKey; 2],
     budget: Arc<BufferBudget>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum PayloadKey {
-    /// Start and length, which no other content can have while the payload is alive.
+enum ContentKey {
+    /// Start and length, which no other content can have while this content is alive.
     Address(usize, usize),
     Hash(u64),
 }
 
-impl SharedPayload {
+impl ContentKey {
+    fn address_of(bytes: &[u8]) -> Self {
+        Self::Address(bytes.as_ptr().addr(), bytes.len())
+    }
+}
+
+impl SharedContent {
     /// Waits until the caller may write its next slice. Cancel-safe.
     pub(crate) async fn turn(&self) {
         self.budget.turn().await;
     }
 }
 
-impl Drop for SharedPayload {
+impl Drop for SharedContent {
     fn drop(&mut self) {
         self.budget.give_back(self.bytes.len());
-        let mut payloads = self.budget.payloads.lock();
+        let mut contents = self.budget.contents.lock();
         for key in self.keys {
-            if payloads
+            if contents
                 .get(&key)
                 .is_some_and(|one| one.strong_count() == 0)
             {
-                payloads.remove(&key);
+                contents.remove(&key);
             }
         }
     }
