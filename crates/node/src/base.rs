@@ -6,6 +6,7 @@ pub(crate) mod data_dir;
 pub(crate) mod events;
 pub(crate) mod file_system;
 pub(crate) mod file_watch;
+pub(crate) mod interrupt;
 pub(crate) mod memory;
 pub(crate) mod network;
 pub(crate) mod node_list;

@@ -48,6 +48,7 @@ mod retained;
 mod route_choice;
 mod routing;
 mod session_store;
+mod stalls;
 mod subscribe;
 mod takeover;
 mod topic_aliases;
@@ -78,6 +79,7 @@ use crate::connection::rate_limit::ClientRates;
 use crate::connection::retained::RetainedReads;
 use crate::connection::routing::Routing;
 use crate::connection::session_store::SessionStore;
+use crate::connection::stalls::Stalls;
 use crate::connection::subscribe::PendingSubscriptions;
 use crate::connection::topic_aliases::{Aliases, InboundAliases, OutboundAliases};
 use crate::connection::wire::Wire;
@@ -135,6 +137,7 @@ pub(crate) struct Connection {
     membership: Option<Box<Membership>>,
     requests: Requests,
     aliases: Aliases,
+    stalls: Stalls,
     /// The connection's progress in a node drain.
     drain_state: DrainState,
     /// Whether the drain has ignored a PUBLISH, which no later one may overtake.
@@ -198,6 +201,7 @@ impl Connection {
             retained,
             membership: None,
             requests: Requests::default(),
+            stalls: Stalls::default(),
             drain_state: DrainState::No,
             has_skipped_publish: false,
             now: clock::timestamp(),
@@ -364,6 +368,7 @@ impl Connection {
     fn on_packet(&mut self, packet: Packet) -> Result<(), End> {
         self.tally.packet_received(packet.packet_type());
         self.wire.last_packet = Instant::now();
+        self.stalls.input.end();
         match packet {
             Packet::Publish(publish) => {
                 self.spend_publish();

@@ -4,6 +4,7 @@ pub(crate) mod container;
 mod socket;
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::base::interrupt::unless;
 use crate::broker::Broker;
 use crate::cluster::health::Check;
 use crate::config::ListenerConfig;
@@ -22,13 +24,18 @@ use crate::error::StartError;
 use crate::metrics::causes::RejectCause;
 use crate::metrics::{count, refusals};
 use crate::open_files::ClientFiles;
+use crate::resources::Resources;
 use crate::resources::overload::{HANDSHAKE_BYTES, HandshakePermit};
-use crate::transport::{Accepted, Gate, Origin, Refusal};
+use crate::transport::{Accepted, Gate, InputMeter, Origin, Refusal, Transport};
 
 /// The delay after `accept` fails, for example because the host is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The delay between attempts to bind an address that is in use.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A handshake is charged again whenever it has read this many further bytes.
+const HANDSHAKE_STEP_BYTES: usize = 4 * 1024;
+/// The charge for each step. A ClientHello is kept twice, in buffers that grow by doubling.
+const HANDSHAKE_STEP_CHARGE: u64 = 2 * HANDSHAKE_BYTES;
 /// The address reported for a client on a Unix domain socket, which is local and has none.
 const UNIX_CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
@@ -189,13 +196,18 @@ async fn open(
         configure(stream, origin.address);
     }
     let deadline = Instant::now() + broker.config.mqtt.connect_timeout;
-    match timeout_at(deadline, gate.open(socket, &mut origin)).await {
-        Ok(Ok(transport)) => {
+    let handshake = shake_hands(&broker.resources, gate, socket, &mut origin);
+    match timeout_at(deadline, handshake).await {
+        Ok(Some(Ok(transport))) => {
             let accepted = connection::accept(broker, transport, origin, deadline).await;
             accepted.map(Box::new)
         }
-        Ok(Err(refusal)) => {
+        Ok(Some(Err(refusal))) => {
             refuse(&origin, refusal);
+            None
+        }
+        Ok(None) => {
+            count::connection_rejected(&origin.listener, RejectCause::MemoryHigh);
             None
         }
         Err(_elapsed) => {
@@ -203,6 +215,28 @@ async fn open(
             None
         }
     }
+}
+
+/// Performs the handshakes before MQTT, and charges long ones for their input. Returns `None` if the node
+/// has no memory for that input.
+async fn shake_hands(
+    resources: &Resources,
+    gate: &Gate,
+    socket: Accepted,
+    origin: &mut Origin,
+) -> Option<Result<Transport, Refusal>> {
+    let meter = Arc::new(InputMeter::default());
+    let mut permits = Vec::new();
+    let has_no_memory = || {
+        while permits.len() < meter.received_bytes() / HANDSHAKE_STEP_BYTES {
+            match resources.admit_handshake(HANDSHAKE_STEP_CHARGE) {
+                Some(permit) => permits.push(permit),
+                None => return true,
+            }
+        }
+        false
+    };
+    unless(pin!(gate.open(socket, origin, &meter)), has_no_memory).await
 }
 
 fn refuse(origin: &Origin, refusal: Refusal) {

@@ -7,7 +7,6 @@ pub(crate) mod overload;
 pub(crate) mod progress;
 pub(crate) mod responsiveness;
 pub(crate) mod slow_subscribers;
-mod waiting;
 
 use std::sync::Arc;
 

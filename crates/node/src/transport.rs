@@ -8,6 +8,7 @@ mod client_certificate;
 pub(crate) mod dial;
 pub(crate) mod forwarding;
 mod frames;
+mod metered;
 mod origin;
 mod proxy;
 mod resolver;
@@ -28,13 +29,14 @@ use ipnet::IpNet;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
-use tokio_rustls::server::TlsStream;
 
 use crate::config::{IdentityFrom, ListenerConfig, ListenerKind};
 use crate::metrics::causes::RejectCause;
 
 pub(crate) use certificate::{REISSUE_AS_VERSION_3, key_of_certificate, subject_if_outdated};
 pub(crate) use client_certificate::ClientCertificate;
+pub(crate) use metered::InputMeter;
+use metered::{Encrypted, Metered};
 pub(crate) use origin::Origin;
 pub(crate) use sniff::WireProtocol;
 pub(crate) use stream::{Reader, Transport, Writer};
@@ -119,7 +121,8 @@ impl Gate {
         }
     }
 
-    /// Performs the handshakes, and records the client's address and identity in `origin`.
+    /// Performs the handshakes, and records the client's address and identity in `origin`. The `meter`
+    /// shows how much the handshakes have read so far.
     ///
     /// # Errors
     /// A handshake failed, or the client uses another protocol than the listener.
@@ -127,6 +130,7 @@ impl Gate {
         &self,
         socket: Accepted,
         origin: &mut Origin,
+        meter: &Arc<InputMeter>,
     ) -> Result<Transport, Refusal> {
         match socket {
             Accepted::Tcp(stream) if !self.proxied && self.kind == ListenerKind::Mqtt => {
@@ -134,7 +138,7 @@ impl Gate {
                 Ok(Transport::Tcp(stream))
             }
             // Boxed because the future is large, and is not needed after the handshakes.
-            Accepted::Tcp(stream) => Box::pin(self.open_tcp(stream, origin)).await,
+            Accepted::Tcp(stream) => Box::pin(self.open_tcp(stream, origin, meter)).await,
             Accepted::Unix(mut stream) => {
                 self.read_proxy_header(&mut stream, origin).await?;
                 Ok(Transport::Unix(stream))
@@ -146,6 +150,7 @@ impl Gate {
         &self,
         mut stream: TcpStream,
         origin: &mut Origin,
+        meter: &Arc<InputMeter>,
     ) -> Result<Transport, Refusal> {
         let peer = self.read_proxy_header(&mut stream, origin).await?;
         match self.kind {
@@ -157,10 +162,15 @@ impl Gate {
         Ok(match self.kind {
             ListenerKind::Mqtt | ListenerKind::Unix => Transport::Tcp(stream),
             ListenerKind::Mqtts => {
+                let stream = Metered::tls(stream, meter);
                 Transport::Tls(Box::new(self.encrypt(stream, peer, origin).await?))
             }
-            ListenerKind::Ws => Transport::Ws(Box::new(self.upgrade(stream, origin).await?)),
+            ListenerKind::Ws => {
+                let stream = Metered::plain(stream, meter);
+                Transport::Ws(Box::new(self.upgrade(stream, origin).await?))
+            }
             ListenerKind::Wss => {
+                let stream = Metered::tls(stream, meter);
                 let encrypted = self.encrypt(stream, peer, origin).await?;
                 Transport::Wss(Box::new(self.upgrade(encrypted, origin).await?))
             }
@@ -196,10 +206,10 @@ impl Gate {
 
     async fn encrypt(
         &self,
-        stream: TcpStream,
+        stream: Metered,
         peer: TlsPeer,
         origin: &mut Origin,
-    ) -> Result<TlsStream<TcpStream>, Refusal> {
+    ) -> Result<Encrypted, Refusal> {
         let failed = |error| refusal(RejectCause::Tls, error);
         let Some((certificate, record_bytes_max)) = &self.tls else {
             return Err(failed(io::Error::other("the listener has no certificate")));
@@ -219,7 +229,7 @@ impl Gate {
             let identity = certificate::identity(presented, self.identity_from).map_err(failed)?;
             origin.certificate_identity = Some(identity.into());
         }
-        Ok(stream)
+        Ok(Encrypted::new(stream))
     }
 
     async fn upgrade<S>(&self, stream: S, origin: &mut Origin) -> Result<WebSocket<S>, Refusal>

@@ -4,6 +4,7 @@
 mod clients;
 mod connecting;
 mod groups;
+mod stalling;
 
 use std::net::SocketAddr;
 use std::time::Duration;

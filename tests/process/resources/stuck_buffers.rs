@@ -4,14 +4,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Qos};
-use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until, wire};
+use testkit::ports::Port;
+use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until, wire};
+use tokio::io::AsyncWriteExt as _;
 
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::scene::options;
+use crate::transports::{listener, tls};
 
 const LIMITS: &str = "buffers_max_bytes = \"4MiB\"";
 const BUFFERS_MAX_BYTES: f64 = 4_194_304.0;
-/// With about 12 KB each, these clients exceed the limit.
+/// With about 12 KB of the budget each, these clients exceed the limit.
 const STUCK_CLIENTS: u32 = 450;
 const IN_TIME: Duration = Duration::from_secs(40);
 const VERSION: ProtocolVersion = ProtocolVersion::V5;
@@ -37,8 +40,26 @@ fn payloads(count: usize, bytes: usize) -> impl Iterator<Item = Bytes> {
     std::iter::repeat_n(Bytes::from(vec![b'x'; bytes]), count)
 }
 
-/// Checks that the node closes some of the stuck clients, and then accepts a large message.
+/// Connects clients that send the first 9,000 bytes of a packet of 15 KB.
+async fn start_uploads(cluster: &Cluster) -> Vec<Bulk> {
+    let publish = message("t", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 15_000]));
+    let packet = wire::encode(&Packet::Publish(publish), VERSION);
+    let mut stuck = Vec::new();
+    for number in 0..STUCK_CLIENTS {
+        stuck.push(connect(cluster, &format!("stuck-{number}")).await);
+    }
+    for client in &mut stuck {
+        assert!(client.write(&packet[..9_000]).await);
+    }
+    stuck
+}
+
 async fn assert_recovers(cluster: &Cluster) {
+    assert_recovers_below(cluster, BUFFERS_MAX_BYTES).await;
+}
+
+/// Checks that the node closes some of the stuck clients, and then accepts a large message.
+async fn assert_recovers_below(cluster: &Cluster, buffers_max_bytes: f64) {
     let closed = async || {
         let name = "holdfast_connections_closed_total";
         cluster.metric(1, name, ("reason", "overload")).await
@@ -48,7 +69,7 @@ async fn assert_recovers(cluster: &Cluster) {
         let used = samples
             .iter()
             .find(|it| it.name == "holdfast_buffers_bytes");
-        closed().await > 0.0 && used.is_some_and(|it| it.value < BUFFERS_MAX_BYTES * 0.9)
+        closed().await > 0.0 && used.is_some_and(|it| it.value < buffers_max_bytes * 0.9)
     })
     .await;
     let mut publisher = connect(cluster, "large").await;
@@ -87,14 +108,102 @@ async fn subscribers_with_short_queues_are_closed_if_they_fill_the_budget() {
 #[tokio::test]
 async fn short_unfinished_packets_are_closed_if_they_fill_the_budget() {
     let cluster = start("short_unfinished_packets_are_closed_if_they_fill_the_budget").await;
-    let publish = message("t", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 15_000]));
+    let _stuck = start_uploads(&cluster).await;
+    assert_recovers(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_trickle_of_bytes_does_not_protect_an_unfinished_packet() {
+    let cluster = start("a_trickle_of_bytes_does_not_protect_an_unfinished_packet").await;
+    let mut stuck = start_uploads(&cluster).await;
+    let trickle = async {
+        loop {
+            for client in &mut stuck {
+                client.write(b"x").await;
+            }
+            let_pass(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = assert_recovers(&cluster) => {}
+        () = trickle => {}
+    }
+}
+
+#[tokio::test]
+async fn a_publisher_that_waits_for_its_rate_limit_is_not_taken_for_stalled() {
+    /// At the rate below, these messages wait for longer than a stalled client may.
+    const MESSAGES: usize = 100;
+    let name = "a_publisher_that_waits_for_its_rate_limit_is_not_taken_for_stalled";
+    let single = ClusterOptions {
+        nodes: 1,
+        limits: "buffers_max_bytes = \"4MiB\"\npublish_rate = 10",
+        ..options()
+    };
+    let cluster = Cluster::start(name, single).await;
+    let mut subscriber = connect(&cluster, "subscriber").await;
+    subscriber
+        .subscribe(&["all".to_owned()], Qos::AtMostOnce)
+        .await;
+    let mut publisher = connect(&cluster, "publisher").await;
+    let publish = message("all", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 150]));
     let packet = wire::encode(&Packet::Publish(publish), VERSION);
+    assert!(publisher.write(&packet.repeat(MESSAGES)).await);
+
+    let _stuck = start_uploads(&cluster).await;
+    assert_recovers(&cluster).await;
+    for _ in 0..MESSAGES {
+        assert!(subscriber.take().await.is_some());
+    }
+}
+
+#[tokio::test]
+async fn subscribers_with_one_message_each_are_closed_if_they_fill_the_budget() {
+    let name = "subscribers_with_one_message_each_are_closed_if_they_fill_the_budget";
+    let single = ClusterOptions {
+        nodes: 1,
+        limits: "buffers_max_bytes = \"1MiB\"",
+        ..options()
+    };
+    let cluster = Cluster::start(name, single).await;
+    let mut publisher = connect(&cluster, "publisher").await;
     let mut stuck = Vec::new();
     for number in 0..STUCK_CLIENTS {
-        stuck.push(connect(&cluster, &format!("stuck-{number}")).await);
+        let name = format!("stuck-{number}");
+        let options = ConnectOptions::transient(&name, VERSION).receive_maximum(1);
+        let mut subscriber = Bulk::connect(cluster.mqtt(1), &options).await;
+        let filters = std::slice::from_ref(&name);
+        subscriber.subscribe(filters, Qos::AtLeastOnce).await;
+        stuck.push((name, subscriber));
     }
-    for client in &mut stuck {
-        assert!(client.write(&packet[..12_000]).await);
+    for (name, _) in &stuck {
+        // The first message fills the window, and the second one waits.
+        let published = publisher.publish(name, 1, payloads(2, 3_000)).await;
+        assert_eq!(published.acknowledged, 2);
+    }
+    assert_recovers_below(&cluster, 1_048_576.0).await;
+}
+
+#[tokio::test]
+async fn unfinished_tls_records_count_toward_the_budget() {
+    let name = "unfinished_tls_records_count_toward_the_budget";
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
+    let single = ClusterOptions {
+        nodes: 1,
+        listeners: listener("mqtts", &port, &files.server()),
+        limits: LIMITS,
+        ..options()
+    };
+    let cluster = Cluster::start(name, single).await;
+    let connector = tls::connector(&files.authority, None, &tls::BOTH);
+    let mut stuck = Vec::new();
+    for number in 0..STUCK_CLIENTS {
+        let client_id = format!("stuck-{number}");
+        let mut socket = tls::connected_socket(&port, &connector, &client_id).await;
+        let record = tls::unfinished_record(12_000);
+        socket.write_all(&record).await.unwrap();
+        stuck.push(socket);
     }
     assert_recovers(&cluster).await;
 }

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use codec::ReasonCode;
+use codec::{Packet, ReasonCode};
 use testkit::certificates::{Authority, CertificateFiles, Subject};
 use testkit::connect::ConnectError;
 use testkit::ports::Port;
-use testkit::{Client, Cluster, wait_until};
+use testkit::{Client, Cluster, wait_until, wire};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -16,7 +17,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 
-use super::{IN_TIME, exchange, expect_rejected, listener, node, node_with, transient};
+use super::{IN_TIME, exchange, expect_rejected, listener, node, node_with, tcp, transient};
 
 /// An authority, and a certificate of the server that it has signed.
 pub(crate) struct Files {
@@ -91,6 +92,29 @@ pub(crate) async fn encrypt(
 ) -> std::io::Result<TlsStream<TcpStream>> {
     let name = ServerName::try_from(host.to_owned()).unwrap();
     connector.connect(name, stream).await
+}
+
+/// Connects a client, and returns the socket beneath TLS, on which a test can send parts of records.
+pub(crate) async fn connected_socket(
+    port: &Port,
+    connector: &TlsConnector,
+    client_id: &str,
+) -> TcpStream {
+    let socket = tcp(port.address()).await;
+    let mut stream = encrypt(connector, socket, "localhost").await.unwrap();
+    let options = transient(client_id);
+    let connect = Packet::Connect(Box::new(options.packet()));
+    let connect = wire::encode(&connect, options.version);
+    stream.write_all(&connect).await.unwrap();
+    let mut connack = [0; 4];
+    stream.read_exact(&mut connack).await.unwrap();
+    assert_eq!((connack[0], connack[3]), (0x20, 0));
+    stream.into_inner().0
+}
+
+/// Returns the header of a record with the most application data, and this many of its bytes.
+pub(crate) fn unfinished_record(bytes: usize) -> Vec<u8> {
+    [&b"\x17\x03\x03\x40\x11"[..], &vec![0; bytes]].concat()
 }
 
 async fn connect(

@@ -188,6 +188,9 @@ impl Connection {
         if input_bytes < PAUSED_READ_BYTES && may_wait() {
             return PAUSED_READ_BYTES;
         }
+        if self.broker.resources.pressure.budget.is_full() {
+            return INPUT_BYTES_FULL_MAX;
+        }
         READ_BYTES_MAX
     }
 

@@ -420,6 +420,7 @@ impl Connection {
         }
         trace::sent(client_id, packet_id, message, header.dup);
         self.tally.sent(header.qos);
+        self.stalls.queue.end();
         self.mailbox
             .traffic
             .delivered

@@ -14,14 +14,15 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::broker::Broker;
+use crate::connection::Connection;
 use crate::connection::blocked::{BlockedGauge, Gate, Reading};
 use crate::connection::client::Client;
 use crate::connection::end::End;
 use crate::connection::intake::Blocked;
 use crate::connection::retained::ReadWait;
-use crate::connection::{Connection, wire};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::with_deferred_wakeups;
+use crate::metrics::causes::CloseCause;
 
 /// How often a connection checks a condition that causes no wakeup.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -45,6 +46,12 @@ impl Connection {
                 Err(end) => return end,
             };
             self.wire.release_processed_input(input_bytes);
+            let growth = self.wire.input_growth();
+            if growth > 0 && !self.broker.resources.admit_input(growth) {
+                // An orderly close would keep the memory while thousands of other connections grow too.
+                self.wire.abort();
+                return End::closed(CloseCause::Overload);
+            }
             if let Some(end) = self.end_of_drain().or_else(|| self.end_of_input()) {
                 return end;
             }
@@ -103,7 +110,11 @@ impl Connection {
         } = self;
         tokio::select! {
             written = wire.output.write(&mut wire.writer), if has_output => self.has_written(written, is_behind),
-            read = wire::read(&mut wire.reader, &mut wire.input, read_bytes_max), if reading.reads => self.has_read(read),
+            read = wire.tls_input.read(&mut wire.reader, &mut wire.input, read_bytes_max), if reading.reads => {
+                if let Some(read) = read {
+                    self.has_read(read);
+                }
+            }
             () = mailbox.wait(held) => {}
             () = timer => return Wakeup::Timer,
             Some(()) = until_unblocked(reading.blocked, (broker, local), client, gate) => {}

@@ -28,6 +28,7 @@ impl Connection {
         };
         self.tally.bytes_sent(bytes);
         self.mailbox.traffic.sent(bytes);
+        self.stalls.output.end();
         // A client that reads its backlog is alive, even if it sends nothing in the middle of a long
         // download. Any other write shows only that the socket's buffer had space.
         if bytes > 0 && is_behind {

@@ -204,8 +204,10 @@ impl Connection {
         if mem::replace(&mut self.inbox.reported, behind) != behind {
             self.mailbox.set_unsent(behind);
         }
-        let buffered = self.wire.count().saturating_add(self.sender.unsent_bytes());
+        let unsent_bytes = self.sender.unsent_bytes();
+        let buffered = self.wire.count().saturating_add(unsent_bytes);
         self.mailbox.set_buffered(buffered);
+        self.report_stalls(behind.messages > 0 || unsent_bytes > 0);
         let (traffic, owed) = (&self.mailbox.traffic, self.sender.unacknowledged());
         traffic.set_backlog(self.now, owed, self.wire.output.len());
         let is_full = !self.has_output_capacity();
@@ -214,6 +216,17 @@ impl Connection {
             owes: owed > 0,
             full_at: NonZeroU64::new(self.wire.output.written()).filter(|_| is_full),
         });
+    }
+
+    /// Shows the node since when this connection has waited for its client. Input that waits for the broker,
+    /// for example because of a rate limit, is not the client's doing.
+    fn report_stalls(&mut self, has_queue: bool) {
+        let is_input_incomplete = self.wire.input_bytes() > 0 && self.has_processed_input();
+        let stalls = &mut self.stalls;
+        stalls.input.update(is_input_incomplete, self.now);
+        stalls.queue.update(has_queue, self.now);
+        stalls.output.update(!self.wire.output.is_empty(), self.now);
+        self.mailbox.progress.set_stalled_since(stalls.since());
     }
 
     /// Processes mail that arrived `after` the request with that tag.

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -14,10 +14,11 @@ use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 
+use crate::base::interrupt::unless;
 use crate::connection::output::Output;
 use crate::delivery::budget::{BufferBudget, Share, UNCOUNTED_MAX};
 use crate::metrics::count::{self, PacketCounts};
-use crate::transport::{Reader, Transport, Writer, discard};
+use crate::transport::{InputMeter, Reader, Transport, Writer, discard};
 
 /// Time limit for writing the final packets before the socket is closed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -58,6 +59,28 @@ pub(super) async fn read(
     .await
 }
 
+/// The input that TLS holds, because it cannot decrypt a record until all of it has arrived.
+#[derive(Debug)]
+pub(super) struct TlsInput(Option<Arc<InputMeter>>);
+
+impl TlsInput {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |meter| meter.tls_buffer_bytes())
+    }
+
+    /// Like [`read`], but returns `None` if only the input that TLS holds has changed. Cancel-safe.
+    pub(super) async fn read(
+        &self,
+        reader: &mut Reader,
+        input: &mut BytesMut,
+        max: usize,
+    ) -> Option<io::Result<usize>> {
+        let bytes_before = self.bytes();
+        let has_changed = move || self.bytes() != bytes_before;
+        unless(pin!(read(reader, input, max)), has_changed).await
+    }
+}
+
 /// The socket with its buffers.
 #[derive(Debug)]
 pub(super) struct Wire {
@@ -67,6 +90,10 @@ pub(super) struct Wire {
     pub(super) writer: Writer,
     /// Bytes read but not yet decoded.
     pub(super) input: BytesMut,
+    /// Bytes read but not yet decrypted.
+    pub(super) tls_input: TlsInput,
+    /// The unprocessed input at the last call of [`Self::input_growth`].
+    checked_input_bytes: usize,
     /// Bytes waiting to be written.
     pub(super) output: Output,
     /// Packets appended by `send` and not yet counted in the metrics.
@@ -89,11 +116,14 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) fn new(transport: Transport, decoder: Decoder, budget: &Arc<BufferBudget>) -> Self {
+        let tls_input = TlsInput(transport.tls_meter());
         let (reader, writer) = transport.into_split();
         Self {
             reader,
             writer,
             input: BytesMut::new(),
+            tls_input,
+            checked_input_bytes: 0,
             output: Output::default(),
             packets_sent: PacketCounts::default(),
             decoder,
@@ -107,12 +137,37 @@ impl Wire {
     }
 
     /// Charges the buffers to the budget, and returns their total size. That includes shared
-    /// payloads, which are charged only once.
+    /// content, which is charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let received = self.input.len().saturating_add(self.alias_bytes);
+        let received = self.input_bytes().saturating_add(self.alias_bytes);
         self.share
             .set(received.saturating_add(self.output.own_bytes()));
         received.saturating_add(self.output.len())
+    }
+
+    /// Returns the memory of the unprocessed input.
+    pub(super) fn input_bytes(&self) -> usize {
+        self.input.len().saturating_add(self.tls_input.bytes())
+    }
+
+    /// Returns the bytes by which the unprocessed input has grown since the last call, or 0 while that input
+    /// is too short to be counted.
+    pub(super) fn input_growth(&mut self) -> usize {
+        let bytes = self.input_bytes();
+        let before = std::mem::replace(&mut self.checked_input_bytes, bytes);
+        if bytes <= UNCOUNTED_MAX {
+            return 0;
+        }
+        bytes.saturating_sub(before)
+    }
+
+    /// Drops the socket and all buffers, which frees their memory at once, also in the kernel.
+    pub(super) fn abort(&mut self) {
+        (self.reader, self.writer) = (Reader::Closed, Writer::CLOSED);
+        (self.input, self.tls_input) = (BytesMut::new(), TlsInput(None));
+        (self.has_ended, self.is_unwritable) = (true, true);
+        self.output.clear();
+        self.count();
     }
 
     /// Frees the memory of processed packets by copying the remaining input, if that is short, to a new
@@ -160,12 +215,13 @@ impl Wire {
             if let Some(packet) = self.decode()? {
                 return Ok(Some(packet));
             }
-            match read(&mut self.reader, &mut self.input, READ_BYTES_MAX).await {
-                Ok(0) | Err(_) => {
+            let (reader, input) = (&mut self.reader, &mut self.input);
+            match self.tls_input.read(reader, input, READ_BYTES_MAX).await {
+                Some(Ok(0) | Err(_)) => {
                     self.has_ended = true;
                     return Ok(None);
                 }
-                Ok(_) => {}
+                Some(Ok(_)) | None => {}
             }
             if self.has_no_memory() {
                 return Ok(None);
@@ -225,10 +281,15 @@ impl Wire {
         self.count();
     }
 
-    /// Closes the socket after `shutdown`, once the client has closed its side or a timeout
-    /// expires.
+    /// Closes the socket after `shutdown`, once the client has closed its side, a timeout expires, or the
+    /// buffer budget has no room for the input that TLS holds meanwhile.
     pub(super) async fn close(mut self) {
-        discard(&mut self.reader).await;
+        let has_no_memory = || {
+            let bytes = self.tls_input.bytes();
+            self.share.set(bytes);
+            bytes > UNCOUNTED_MAX && self.share.budget().is_full()
+        };
+        unless(pin!(discard(&mut self.reader)), has_no_memory).await;
     }
 }
 

@@ -4,6 +4,8 @@ use std::num::NonZeroU64;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use codec::Timestamp;
+
 /// A value that changes whenever a connection makes progress.
 pub(crate) type Mark = NonZeroU64;
 
@@ -12,6 +14,8 @@ pub(crate) type Mark = NonZeroU64;
 pub(crate) struct Progress {
     publishing: AtomicU64,
     receiving: AtomicU64,
+    /// In milliseconds; 0 if the connection does not wait for its client.
+    stalled_since: AtomicU64,
 }
 
 impl Progress {
@@ -21,6 +25,19 @@ impl Progress {
             .store(publishing.map_or(0, Mark::get), Relaxed);
         self.receiving
             .store(receiving.map_or(0, Mark::get), Relaxed);
+    }
+
+    /// Records since when the connection has held memory without progress by its client.
+    pub(crate) fn set_stalled_since(&self, since: Option<Timestamp>) {
+        let since_ms = since.map_or(0, Timestamp::as_millis);
+        self.stalled_since.store(since_ms, Relaxed);
+    }
+
+    pub(crate) fn stalled_since(&self) -> Option<Timestamp> {
+        match self.stalled_since.load(Relaxed) {
+            0 => None,
+            since_ms => Some(Timestamp::from_millis(since_ms)),
+        }
     }
 
     /// Returns a mark while the client's packets wait for the cluster, and not for a client or a limit.

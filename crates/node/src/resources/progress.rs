@@ -2,6 +2,7 @@
 //! acknowledgement, and subscribers that get nothing of their backlog although their window is free, or
 //! their acknowledgements may be behind a packet that waits.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,6 @@ use crate::delivery::mailbox::Mailbox;
 use crate::delivery::progress::Mark;
 use crate::metrics::count;
 use crate::resources::Resources;
-use crate::resources::waiting::Waiting;
 
 /// A connection is stalled once it has waited this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
@@ -54,10 +54,31 @@ impl Stalls {
     }
 }
 
+/// The waiting connections, each with its mark and since when it has had that.
+struct Waiting<M>(BTreeMap<ConnectionId, (M, Instant)>);
+
+impl<M: PartialEq> Waiting<M> {
+    /// Replaces the waiting connections, and returns those whose mark has lasted too long.
+    fn update(&mut self, marks: Vec<(ConnectionId, M)>, now: Instant) -> Vec<ConnectionId> {
+        let mut before = std::mem::take(&mut self.0);
+        let mut stalled = Vec::new();
+        for (connection, mark) in marks {
+            let same = before
+                .remove(&connection)
+                .filter(|(known, _)| *known == mark);
+            let since = same.map_or(now, |(_, since)| since);
+            if now.saturating_duration_since(since) >= STALLED_AFTER {
+                stalled.push(connection);
+            }
+            self.0.insert(connection, (mark, since));
+        }
+        stalled
+    }
+}
+
 /// Checks the local connections until the node stops.
 pub(crate) async fn watch(resources: Arc<Resources>) {
-    let (mut publishing, mut receiving) =
-        (Waiting::new(STALLED_AFTER), Waiting::new(STALLED_AFTER));
+    let (mut publishing, mut receiving) = (Waiting(BTreeMap::new()), Waiting(BTreeMap::new()));
     loop {
         let (mut publishers, mut subscribers) = (Vec::new(), Vec::new());
         let mut spent = Duration::ZERO;
@@ -140,5 +161,24 @@ fn report(
         && let Some(client_id) = subscribers.iter().find_map(name)
     {
         tracing::warn!(client_id, "a session has a backlog, but receives nothing");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_is_stalled_only_while_it_keeps_one_mark() {
+        let (start, mut waiting) = (Instant::now(), Waiting(BTreeMap::new()));
+        let mut stalled = |seconds, marks: &[(u64, char)]| -> Vec<u64> {
+            let marks = marks.iter().map(|(id, mark)| (ConnectionId(*id), *mark));
+            let stalled = waiting.update(marks.collect(), start + Duration::from_secs(seconds));
+            stalled.into_iter().map(|id| id.0).collect()
+        };
+        assert!(stalled(0, &[(1, 'a'), (2, 'a'), (3, 'a')]).is_empty());
+        assert!(stalled(9, &[(1, 'a'), (2, 'b')]).is_empty());
+        assert_eq!(stalled(10, &[(1, 'a'), (2, 'b'), (3, 'a')]), [1]);
+        assert_eq!(stalled(19, &[(1, 'b'), (2, 'b'), (3, 'a')]), [2]);
     }
 }

@@ -1,32 +1,32 @@
 //! Handles slow subscribers: limits how long publishers wait for them, and closes the connections
 //! that hold too much of the node's memory.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raft_store::CloseReason;
 
 use crate::base::{clock, ticks};
 use crate::delivery::backlog::STUCK_AFTER;
-use crate::delivery::budget::{UNCOUNTED_MAX, cost};
+use crate::delivery::budget::{LARGE_BYTES, cost};
 use crate::delivery::mailbox::Mail;
 use crate::metrics::count;
 use crate::resources::Resources;
-use crate::resources::waiting::Waiting;
 
 /// Interval between checks of slow subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A connection that holds less than this is closed only if it is stuck, because a burst of messages puts
+/// A connection that holds less than this is closed only if it has stalled, because a burst of messages puts
 /// that much into the buffers of healthy subscribers.
 const ACTIVE_HELD_BYTES_MIN: usize = 16 * 1024;
+/// Unless memory is low, such a connection gets this long for a packet, so that a slow link or a slow
+/// handler is not taken for a stall.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// Monitors slow subscribers and the buffer budget until the node stops.
 pub(crate) async fn relieve(resources: Arc<Resources>) {
     let mut tick = ticks::every(POLL_INTERVAL);
     let mut was_full = false;
-    let mut waiting = Waiting::new(STUCK_AFTER);
     loop {
         tick.tick().await;
         let pressure = &resources.pressure;
@@ -35,35 +35,38 @@ pub(crate) async fn relieve(resources: Arc<Resources>) {
         let is_full = pressure.budget.is_full();
         // Require two consecutive checks: data that is being sent may be gone by the second.
         if is_full && was_full {
-            close_largest(&resources, &mut waiting);
+            close_largest(&resources);
         }
         was_full = is_full && !was_full;
     }
 }
 
-/// Closes the connections with the largest buffers until they cover the excess. `waiting` follows the
-/// bytes that each connection with a share of the budget has received and sent.
-fn close_largest(resources: &Resources, waiting: &mut Waiting<(u64, u64)>) {
+/// Closes connections until they cover the excess: first those with the largest buffers, and then the small
+/// ones that have stalled for the longest time.
+fn close_largest(resources: &Resources) {
     let Some(local) = resources.cluster.dispatch.incarnation() else {
         return;
     };
-    let (mut holders, mut marks) = (Vec::new(), Vec::new());
-    for (id, mailbox) in local.registry.mailboxes() {
+    let now = clock::timestamp();
+    let (mut large, mut stalled) = (Vec::new(), Vec::new());
+    for (_, mailbox) in local.registry.mailboxes() {
         let held_bytes = mailbox.held_bytes();
         let cost_bytes = held_bytes.saturating_add(cost(mailbox.unsent().messages, 0));
-        if cost_bytes > UNCOUNTED_MAX {
-            marks.push((id, mailbox.traffic.bytes()));
-            holders.push((id, held_bytes, cost_bytes, mailbox));
+        if held_bytes >= ACTIVE_HELD_BYTES_MIN {
+            large.push((cost_bytes, mailbox));
+        } else if cost_bytes >= LARGE_BYTES
+            && let Some(since) = mailbox.progress.stalled_since()
+        {
+            stalled.push((now.since(since), cost_bytes, mailbox));
         }
     }
-    let stuck = BTreeSet::from_iter(waiting.update(marks, Instant::now()));
-    let mut candidates = Vec::new();
-    for (id, held_bytes, cost_bytes, mailbox) in holders {
-        if held_bytes >= ACTIVE_HELD_BYTES_MIN || stuck.contains(&id) {
-            candidates.push((cost_bytes, mailbox));
-        }
-    }
-    let chosen = largest(candidates, resources.pressure.budget.excess());
+    let (mut chosen, excess) = largest(large, resources.pressure.budget.excess());
+    let stall_min = if resources.overload.is_memory_low() {
+        STUCK_AFTER
+    } else {
+        STALLED_AFTER
+    };
+    chosen.extend(most_silent(stalled, excess, stall_min));
     for mailbox in &chosen {
         mailbox.push(Mail::Close(CloseReason::QueueFull));
     }
@@ -90,7 +93,12 @@ pub(crate) fn close_unacknowledging(resources: &Resources) {
         }
     }
     let mut closed = 0_usize;
-    for mailbox in most_silent(holders, excess, resources.overload.is_shortage_severe()) {
+    let silence_min = if resources.overload.is_shortage_severe() {
+        Duration::ZERO
+    } else {
+        STUCK_AFTER
+    };
+    for mailbox in most_silent(holders, excess, silence_min) {
         if !mailbox.is_closing() {
             mailbox.push(Mail::Close(CloseReason::QueueFull));
             closed += 1;
@@ -104,17 +112,17 @@ pub(crate) fn close_unacknowledging(resources: &Resources) {
     }
 }
 
-/// Returns the subscribers to close in order to free `excess` bytes. Each of the `holders` has the time
-/// since its last acknowledgement, and its bytes. Only a severe shortage closes one that is not stuck.
+/// Returns the connections to close in order to free `excess` bytes. Each of the `holders` has the time
+/// since its last progress, and its bytes. A holder whose time is below `silence_min` is spared.
 fn most_silent<S>(
     mut holders: Vec<(Duration, usize, S)>,
     mut excess: usize,
-    is_severe: bool,
+    silence_min: Duration,
 ) -> Vec<S> {
     holders.sort_by_key(|(silence, ..)| std::cmp::Reverse(*silence));
     let mut chosen = Vec::new();
     for (silence, bytes, subscriber) in holders {
-        if excess == 0 || (silence < STUCK_AFTER && !is_severe) {
+        if excess == 0 || silence < silence_min {
             break;
         }
         excess = excess.saturating_sub(bytes);
@@ -123,9 +131,9 @@ fn most_silent<S>(
     chosen
 }
 
-/// Returns the connections to close in order to free `excess` bytes. Each of the `candidates` has the
-/// bytes that it holds.
-fn largest<C>(mut candidates: Vec<(usize, C)>, mut excess: usize) -> Vec<C> {
+/// Returns the connections to close in order to free `excess` bytes, and the excess that they leave. Each of
+/// the `candidates` has the bytes that it holds.
+fn largest<C>(mut candidates: Vec<(usize, C)>, mut excess: usize) -> (Vec<C>, usize) {
     candidates.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
     let mut chosen = Vec::new();
     for (bytes, connection) in candidates {
@@ -135,7 +143,7 @@ fn largest<C>(mut candidates: Vec<(usize, C)>, mut excess: usize) -> Vec<C> {
         excess = excess.saturating_sub(bytes);
         chosen.push(connection);
     }
-    chosen
+    (chosen, excess)
 }
 
 #[cfg(test)]
@@ -144,19 +152,24 @@ mod tests {
 
     #[test]
     fn one_check_closes_as_many_connections_as_cover_the_excess() {
-        let count = |bytes, excess| largest(vec![(bytes, ()); 5_000], excess).len();
+        let count = |bytes, excess| largest(vec![(bytes, ()); 5_000], excess).0.len();
         assert_eq!(count(64 << 10, 0), 0);
         assert_eq!(count(64 << 10, 1), 1);
         assert_eq!(count(64 << 10, 100 << 20), 1_600);
         assert_eq!(count(64 << 10, usize::MAX), 5_000);
-        assert_eq!(largest(vec![(1, 'a'), (9, 'b'), (5, 'c')], 10), ['b', 'c']);
+        let holders = || vec![(1, 'a'), (9, 'b'), (5, 'c')];
+        assert_eq!(largest(holders(), 10), (vec!['b', 'c'], 0));
+        assert_eq!(largest(holders(), 20), (vec!['b', 'c', 'a'], 5));
     }
 
     #[test]
-    fn a_subscriber_that_has_just_acknowledged_is_closed_last_and_only_in_a_severe_shortage() {
+    fn a_subscriber_that_has_just_acknowledged_is_closed_last_and_only_without_a_minimum_silence() {
         let holders = || vec![(Duration::ZERO, 10, "busy"), (STUCK_AFTER, 10, "stuck")];
-        assert_eq!(most_silent(holders(), 20, false), ["stuck"]);
-        assert_eq!(most_silent(holders(), 10, true), ["stuck"]);
-        assert_eq!(most_silent(holders(), 20, true), ["stuck", "busy"]);
+        assert_eq!(most_silent(holders(), 20, STUCK_AFTER), ["stuck"]);
+        assert_eq!(most_silent(holders(), 10, Duration::ZERO), ["stuck"]);
+        assert_eq!(
+            most_silent(holders(), 20, Duration::ZERO),
+            ["stuck", "busy"]
+        );
     }
 }

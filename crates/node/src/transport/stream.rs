@@ -3,12 +3,13 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, ReadHalf, WriteHalf, split};
 use tokio::net::{TcpStream, UnixStream, tcp, unix};
-use tokio_rustls::server::TlsStream;
 
+use super::metered::{Encrypted, InputMeter, Metered};
 use super::websocket::WebSocket;
 
 /// The most bytes that TLS and WebSocket are given before they have passed the earlier ones to the socket.
@@ -24,14 +25,23 @@ pub(crate) enum Transport {
     /// Kind `unix`: a Unix domain socket.
     Unix(UnixStream),
     /// Kind `mqtts`: TLS over TCP.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<Encrypted>),
     /// Kind `ws`: WebSocket over TCP.
-    Ws(Box<WebSocket<TcpStream>>),
+    Ws(Box<WebSocket<Metered>>),
     /// Kind `wss`: WebSocket over TLS.
-    Wss(Box<WebSocket<TlsStream<TcpStream>>>),
+    Wss(Box<WebSocket<Encrypted>>),
 }
 
 impl Transport {
+    /// Returns the meter of a connection with TLS.
+    pub(crate) fn tls_meter(&self) -> Option<Arc<InputMeter>> {
+        match self {
+            Self::Tcp(_) | Self::Unix(_) | Self::Ws(_) => None,
+            Self::Tls(stream) => Some(Arc::clone(stream.meter())),
+            Self::Wss(stream) => Some(Arc::clone(stream.get_ref().meter())),
+        }
+    }
+
     /// Splits the connection into a read half and a write half.
     pub(crate) fn into_split(self) -> (Reader, Writer) {
         let (reader, half) = match self {
@@ -69,6 +79,8 @@ pub(crate) enum Reader {
     Unix(unix::OwnedReadHalf),
     /// TLS, WebSocket, or both.
     Layered(ReadHalf<Layered>),
+    /// The socket was dropped, so the input has ended.
+    Closed,
 }
 
 impl AsyncRead for Reader {
@@ -81,6 +93,7 @@ impl AsyncRead for Reader {
             Self::Tcp(half) => Pin::new(half).poll_read(context, buffer),
             Self::Unix(half) => Pin::new(half).poll_read(context, buffer),
             Self::Layered(half) => Pin::new(half).poll_read(context, buffer),
+            Self::Closed => Poll::Ready(Ok(())),
         }
     }
 }
@@ -98,9 +111,16 @@ enum Half {
     Tcp(tcp::OwnedWriteHalf),
     Unix(unix::OwnedWriteHalf),
     Layered(WriteHalf<Layered>),
+    Closed,
 }
 
 impl Writer {
+    /// The write half of a socket that was dropped. Every write fails.
+    pub(crate) const CLOSED: Self = Self {
+        half: Half::Closed,
+        is_unflushed: false,
+    };
+
     /// Returns whether TLS or WebSocket may have buffered bytes that need a flush.
     pub(crate) fn is_unflushed(&self) -> bool {
         self.is_unflushed
@@ -160,6 +180,7 @@ impl AsyncWrite for Writer {
             Half::Tcp(half) => Pin::new(half).poll_write(context, bytes),
             Half::Unix(half) => Pin::new(half).poll_write(context, bytes),
             Half::Layered(half) => poll_write_flushed(half, &mut this.is_unflushed, context, bytes),
+            Half::Closed => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
         }
     }
 
@@ -169,6 +190,7 @@ impl AsyncWrite for Writer {
             Half::Tcp(half) => Pin::new(half).poll_flush(context),
             Half::Unix(half) => Pin::new(half).poll_flush(context),
             Half::Layered(half) => Pin::new(half).poll_flush(context),
+            Half::Closed => Poll::Ready(Ok(())),
         };
         this.is_unflushed &= flushed.is_pending();
         flushed
@@ -179,6 +201,7 @@ impl AsyncWrite for Writer {
             Half::Tcp(half) => Pin::new(half).poll_shutdown(context),
             Half::Unix(half) => Pin::new(half).poll_shutdown(context),
             Half::Layered(half) => Pin::new(half).poll_shutdown(context),
+            Half::Closed => Poll::Ready(Ok(())),
         }
     }
 }
@@ -187,11 +210,11 @@ impl AsyncWrite for Writer {
 #[derive(Debug)]
 pub(crate) enum Layered {
     /// TLS over a TCP socket.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<Encrypted>),
     /// WebSocket over a TCP socket.
-    Ws(Box<WebSocket<TcpStream>>),
+    Ws(Box<WebSocket<Metered>>),
     /// WebSocket over TLS over TCP.
-    Wss(Box<WebSocket<TlsStream<TcpStream>>>),
+    Wss(Box<WebSocket<Encrypted>>),
 }
 
 impl AsyncRead for Layered {

@@ -79,7 +79,8 @@ where
     let socket = WebSocket {
         stream,
         frames: Frames::default(),
-        raw,
+        // The rest of the input must not keep the buffer of the request alive.
+        raw: BytesMut::from(raw.as_ref()),
         out: BytesMut::new(),
         closed: false,
     };
@@ -176,6 +177,11 @@ fn error_response(status: &str) -> Vec<u8> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
+    /// Returns the stream that carries the frames.
+    pub(super) fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
     fn close(&mut self, code: CloseCode) {
         if !self.closed {
             self.closed = true;

@@ -22,7 +22,7 @@ const SILENT_SOCKETS: usize = 15_000;
 const OPEN_FILES_MIN: u64 = 19_000;
 
 /// Creates the cgroup of a node, and raises the open file limit. An error means that this machine cannot.
-fn prepare(single: &ClusterOptions, limit_bytes: u64) -> io::Result<MemoryGroups> {
+pub(super) fn prepare(single: &ClusterOptions, limit_bytes: u64) -> io::Result<MemoryGroups> {
     let mut open_files = getrlimit(Resource::Nofile);
     if open_files.maximum.is_some_and(|max| max < OPEN_FILES_MIN) {
         return Err(io::Error::other("the open file limit is too low"));

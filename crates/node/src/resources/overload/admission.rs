@@ -192,6 +192,13 @@ impl Resources {
         permit
     }
 
+    /// Charges `bytes` that a connection has just added to its unprocessed input. Returns `false` if the
+    /// connection must be dropped, because neither the budget for buffers nor the node has memory left.
+    pub(crate) fn admit_input(&self, bytes: usize) -> bool {
+        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        !self.pressure.budget.is_full() || self.overload.headroom.try_charge(bytes).is_some()
+    }
+
     /// Charges an authenticated client for the memory of its connection. If a node under pressure has too
     /// little, a client that can free memory gets a place in the reserve. `client_id` is `None` if the
     /// broker assigns it.

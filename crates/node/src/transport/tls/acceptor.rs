@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use tokio::net::TcpStream;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring::Ticketer;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
@@ -14,6 +13,7 @@ use tokio_rustls::server::{StartHandshake, TlsStream};
 use super::client_trust::ClientTrust;
 use super::verifier::{self, TrustVerifier};
 use super::{ClientAuth, Contents, FileError, Files, hello, unix_s};
+use crate::transport::metered::Metered;
 use crate::transport::{ClientCertificate, certificate};
 
 /// The TLS 1.2 sessions that are kept for clients without session tickets, such as BearSSL.
@@ -84,9 +84,9 @@ impl ListenerCertificate {
     /// The handshake failed.
     pub(crate) async fn accept(
         &self,
-        mut stream: TcpStream,
+        mut stream: Metered,
         record_bytes_max: usize,
-    ) -> io::Result<TlsStream<TcpStream>> {
+    ) -> io::Result<TlsStream<Metered>> {
         let hello = hello::read(&mut stream).await?;
         let bytes = record_bytes_max.min(hello.record_bytes_max.unwrap_or(usize::MAX));
         let mut config = Arc::unwrap_or_clone(self.current());
