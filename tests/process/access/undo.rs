@@ -8,7 +8,7 @@ use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
 use serde_json::{Value, json};
 use testkit::client::Outgoing;
 use testkit::cluster::READY_WITHIN;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, wait_until};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, wait_until};
 
 use crate::access::acl::{delivered, suback, with_will};
 use crate::cli::commands::ask;
@@ -96,6 +96,38 @@ async fn a_backlog_survives_a_wrong_first_rule_and_a_restart_of_all_nodes() {
     store_rules(cluster.admin(1), &[]).await;
     expect(&mut device, "a/1", 0..150).await;
     expect(&mut device, "a/2", 0..1).await;
+}
+
+#[tokio::test]
+async fn a_backlog_that_fills_the_widest_window_survives_a_restart() {
+    /// More than the messages that an allowed one can pass.
+    const BACKLOG: u16 = 34_000;
+    let name = "a_backlog_that_fills_the_widest_window_survives_a_restart";
+    let mut cluster = cluster(name, 1, "anonymous = true\n".to_owned()).await;
+    let options = ConnectOptions::persistent("device", V5).receive_maximum(100);
+    leave_session(&cluster, &options, "a/#").await;
+    let source = ConnectOptions::transient("publisher", V5);
+    let mut source = Bulk::connect(cluster.mqtt(1), &source).await;
+    let payloads = (0..BACKLOG).map(|number| number.to_string().into());
+    let published = source.publish("a/secret", 500, payloads).await;
+    assert_eq!(published.acknowledged, u64::from(BACKLOG));
+    publish(&mut publisher(&cluster).await, "a/open", 0..1).await;
+    store_rules(cluster.admin(1), &all_but_secret()).await;
+    cluster.terminate_and_wait(1).await;
+    cluster.restart_all().await;
+
+    let mut device = Bulk::connect(cluster.mqtt(1), &options).await;
+    wait_withheld(&cluster, 1, 32_868.0).await;
+    // A node that drops messages for the allowed one does so within a second.
+    let_pass(Duration::from_secs(2)).await;
+    store_rules(cluster.admin(1), &[]).await;
+    for number in 0..BACKLOG {
+        assert_eq!(device.take().await.unwrap().payload, number.to_string());
+    }
+    assert_eq!(
+        device.take().await.unwrap().topic.unwrap().as_str(),
+        "a/open"
+    );
 }
 
 #[tokio::test]

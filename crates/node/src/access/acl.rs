@@ -31,7 +31,7 @@ use crate::config::{AclDefault, AclRule, WideSubscriptions};
 
 pub(crate) use crate::config::{ClientRule, QosSet, RuleTopic};
 pub(crate) use compare::RightsChange;
-pub(crate) use history::{AclHistory, EarlierRights, Withholding};
+pub(crate) use history::{AclHistory, EarlierRights};
 pub(crate) use rights::{Grant, Rights};
 
 /// The ACL rules of a node in evaluation order, with the settings that affect their decisions.

@@ -7,10 +7,8 @@ use codec::{Timestamp, TopicFilter, TopicName};
 use raft_store::Shard;
 use session::sender::{self, Bounds, Extent, Facts, Input, Output};
 use session::{Body, Lookahead, StoredMessage};
-use tokio::task::block_in_place;
 use tokio::time::Instant;
 
-use crate::access::acl::Withholding;
 use crate::base::clock;
 use crate::base::thresholds::Threshold;
 use crate::broker::Broker;
@@ -31,8 +29,6 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 const EARLY_SHARE_DIVISOR: usize = 8;
 /// The size of the live messages that may wait for retained ones.
 const EARLY_BYTES_MAX: usize = 4 << 20;
-/// The number of queued messages whose verdicts are read before yielding to other tasks.
-const VERDICTS_MAX: usize = 128;
 
 /// The parts of a connection that its sender may query.
 struct ConnectionFacts<'a> {
@@ -149,30 +145,12 @@ impl Facts for ConnectionFacts<'_> {
     }
 
     fn withholding(&mut self, topic: &TopicName) -> Option<sender::Withholding> {
-        let (until, is_assumed) = match self.client.earlier_rights().withholding(topic)? {
-            Withholding::Allowed { until } => (until, false),
-            Withholding::Unknown { until } => (until, true),
-        };
-        let until = clock::timestamp().plus(until.saturating_duration_since(Instant::now()));
-        Some(sender::Withholding { until, is_assumed })
-    }
-
-    fn verdicts_from(&self, from: u64) -> Vec<(u64, bool)> {
-        let (Some(shard), client) = (self.shard(), &*self.client) else {
-            return Vec::new();
-        };
-        let page =
-            shard.with_machine(|it| it.deliveries_from(&client.client_id, from, VERDICTS_MAX));
-        let is_allowed = |body| {
-            shard
-                .message(body)
-                .is_some_and(|it| client.rights.may_receive(&it.message.topic))
-        };
-        let verdicts = page
-            .iter()
-            .flatten()
-            .map(|(position, it)| (*position, is_allowed(it.body)));
-        block_in_place(|| verdicts.collect())
+        let until = self.client.earlier_rights().withheld_until(topic)?;
+        Some(sender::Withholding {
+            until: clock::timestamp().plus(until.saturating_duration_since(Instant::now())),
+            // An undo must restore the message even if this node has not seen the change.
+            is_assumed: false,
+        })
     }
 
     fn covers(&self, filter: &TopicFilter, topic: &TopicName) -> bool {

@@ -57,8 +57,11 @@ pub trait Facts {
     /// Returns how long a denied topic may be withheld, or `None` if it is to be dropped.
     fn withholding(&mut self, topic: &TopicName) -> Option<Withholding>;
 
-    /// Returns a page of the session's positions from `from` on, and whether each is allowed.
-    fn verdicts_from(&self, from: u64) -> Vec<(u64, bool)>;
+    /// Returns a page of the session's positions from `from` on, and whether each is allowed. Called only
+    /// if [`withholding`](Self::withholding) has assumed a change.
+    fn verdicts_from(&self, _from: u64) -> Vec<(u64, bool)> {
+        Vec::new()
+    }
 
     /// Returns whether a filter matches a topic.
     fn covers(&self, filter: &TopicFilter, topic: &TopicName) -> bool;
@@ -113,6 +116,7 @@ pub struct Extent {
 pub struct Withholding {
     /// When it is dropped, by the connection's clock.
     pub until: Timestamp,
-    /// Whether no known ACL allowed it, so that a change is only assumed.
+    /// Whether no known ACL allowed it, so that a change is only assumed. Such a message is dropped
+    /// early if it blocks an allowed or new one.
     pub is_assumed: bool,
 }

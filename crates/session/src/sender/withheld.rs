@@ -5,9 +5,8 @@
 //! therefore survives a reconnect or a failover, after which the next connection withholds it
 //! again.
 //!
-//! After a restart, a node cannot tell a backlog that was just denied from one that was never
-//! allowed. It *assumes* a change only while this costs nothing: no allowed message waits behind
-//! the backlog, and no new message fills the queue.
+//! A caller that prefers a loss to a delay can mark a change as only *assumed*. The backlog is then
+//! kept only while no allowed or new message waits behind it. The broker never does that.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

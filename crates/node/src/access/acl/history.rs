@@ -29,11 +29,9 @@ const LEVEL_BYTES: usize = 48;
 pub(crate) struct AclHistory {
     /// Replaced ACLs, oldest first.
     earlier: VecDeque<Replaced>,
-    /// The last change before which any client may have had any right: the start of the process, or a
-    /// change of groups.
+    /// The last change before which any client may have had any right: the start of the process, a change
+    /// of groups, or a change that no longer fits into `earlier`.
     unknown_before: Instant,
-    /// The last change that no longer fits into `earlier`.
-    forgotten: Option<Instant>,
 }
 
 /// An ACL that is no longer in effect.
@@ -65,19 +63,8 @@ impl Replaced {
 pub(crate) struct EarlierRights {
     /// Each entry applies until its deadline. Sorted by deadline, latest first.
     rights: Vec<(Instant, Rights)>,
-    /// The end of the grace period of the last start of the process or change of groups.
+    /// The end of the grace period of the last change that `rights` does not describe.
     unknown_until: Instant,
-    /// The end of the grace period of the last change that is older than `rights`.
-    forgotten_until: Option<Instant>,
-}
-
-/// Why a denied message is withheld, and until when.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Withholding {
-    /// A recent ACL allowed the message, or has been forgotten and may have allowed it.
-    Allowed { until: Instant },
-    /// The client's recent rights are unknown. Usually they have not changed.
-    Unknown { until: Instant },
 }
 
 impl AclHistory {
@@ -86,7 +73,6 @@ impl AclHistory {
         Self {
             earlier: VecDeque::new(),
             unknown_before: Instant::now(),
-            forgotten: None,
         }
     }
 
@@ -97,7 +83,7 @@ impl AclHistory {
         while self.earlier.iter().map(|it| it.bytes).sum::<usize>() > EARLIER_BYTES_MAX
             && let Some(oldest) = self.earlier.pop_front()
         {
-            self.forgotten = Some(oldest.at);
+            self.unknown_before = self.unknown_before.max(oldest.at);
         }
     }
 
@@ -120,7 +106,7 @@ impl AclHistory {
         let earlier = self.earlier.iter().filter(|it| it.at.elapsed() < grace);
         let names = Names::of(subject);
         let mut rights: Vec<(Instant, Rights)> = Vec::new();
-        let (mut lists, mut forgotten) = (0, self.forgotten);
+        let (mut lists, mut unknown_before) = (0, self.unknown_before);
         for Replaced { at, acl, .. } in earlier.rev() {
             let older = Rights::with_names(acl, subject, &names);
             if rights.last().is_some_and(|(_, newer)| *newer == older) {
@@ -128,15 +114,14 @@ impl AclHistory {
             }
             lists += older.lists().count();
             if lists > EARLIER_LISTS_MAX && !rights.is_empty() {
-                forgotten = Some(*at);
+                unknown_before = unknown_before.max(*at);
                 break;
             }
             rights.push((*at + grace, older));
         }
         EarlierRights {
             rights,
-            unknown_until: self.unknown_before + grace,
-            forgotten_until: forgotten.map(|at| at + grace),
+            unknown_until: unknown_before + grace,
         }
     }
 }
@@ -151,27 +136,21 @@ impl EarlierRights {
 
     /// Returns how much longer a denied message on `topic` is kept.
     pub(crate) fn grace_left(&self, topic: &TopicName) -> Duration {
-        match self.withholding(topic) {
-            Some(Withholding::Allowed { until } | Withholding::Unknown { until }) => {
-                until.saturating_duration_since(Instant::now())
-            }
+        match self.withheld_until(topic) {
+            Some(until) => until.saturating_duration_since(Instant::now()),
             None => Duration::ZERO,
         }
     }
 
-    /// Returns why a denied message on `topic` is withheld, or `None` if it is to be dropped.
-    pub(crate) fn withholding(&self, topic: &TopicName) -> Option<Withholding> {
+    /// Returns until when a denied message on `topic` is withheld, or `None` if it is to be dropped. Unknown
+    /// rights count as having allowed the message, because a delay is better than a loss.
+    pub(crate) fn withheld_until(&self, topic: &TopicName) -> Option<Instant> {
         let now = Instant::now();
         let mut current = self.rights.iter().take_while(|(until, _)| *until > now);
         if let Some(&(until, _)) = current.find(|(_, rights)| rights.may_receive(topic)) {
-            return Some(Withholding::Allowed { until });
+            return Some(until);
         }
-        if let Some(forgotten_until) = self.forgotten_until.filter(|until| *until > now) {
-            let until = forgotten_until.max(self.unknown_until);
-            return Some(Withholding::Allowed { until });
-        }
-        let until = self.unknown_until;
-        (until > now).then_some(Withholding::Unknown { until })
+        (self.unknown_until > now).then_some(self.unknown_until)
     }
 }
 
@@ -184,9 +163,9 @@ mod tests {
 
     const GRACE: Duration = Duration::from_secs(600);
 
-    fn withholding(history: &AclHistory, topic: &str) -> Option<Withholding> {
+    fn withholding(history: &AclHistory, topic: &str) -> Option<Instant> {
         let rights = history.rights(subject(None, "c"), GRACE);
-        rights.withholding(&TopicName::try_from(topic).unwrap())
+        rights.withheld_until(&TopicName::try_from(topic).unwrap())
     }
 
     fn allowing(topic: &str) -> Arc<Acl> {
@@ -202,20 +181,14 @@ mod tests {
     fn only_what_was_allowed_within_the_grace_period_is_withheld() {
         let mut history = AclHistory::new();
         let until = history.unknown_before + GRACE;
-        assert_eq!(
-            withholding(&history, "b"),
-            Some(Withholding::Unknown { until })
-        );
+        assert_eq!(withholding(&history, "b"), Some(until));
         history.unknown_before -= GRACE;
         assert!(!history.has_changed_within(GRACE));
 
         history.record(&allowing("a"), GRACE);
         assert!(history.has_changed_within(GRACE));
         let until = history.earlier[0].at + GRACE;
-        assert_eq!(
-            withholding(&history, "a"),
-            Some(Withholding::Allowed { until })
-        );
+        assert_eq!(withholding(&history, "a"), Some(until));
         assert_eq!(withholding(&history, "b"), None);
         history.earlier[0].at -= GRACE;
         assert_eq!(withholding(&history, "a"), None);
@@ -230,10 +203,7 @@ mod tests {
         for _ in 0..EARLIER_MAX {
             history.record(&allowing("b"), GRACE);
         }
-        assert_eq!(
-            withholding(&history, "a"),
-            Some(Withholding::Allowed { until })
-        );
+        assert_eq!(withholding(&history, "a"), Some(until));
     }
 
     #[test]
@@ -255,9 +225,9 @@ mod tests {
             (found, history.earlier[0].at + GRACE)
         };
         let (found, until) = after_changes(EARLIER_LISTS_MAX / 8);
-        assert_eq!(found, [Some(Withholding::Allowed { until }), None]);
+        assert_eq!(found, [Some(until), None]);
         let (found, until) = after_changes(EARLIER_LISTS_MAX / 8 + 1);
-        assert_eq!(found, [Some(Withholding::Allowed { until }); 2]);
+        assert_eq!(found, [Some(until); 2]);
     }
 
     #[test]
