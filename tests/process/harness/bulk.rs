@@ -136,6 +136,14 @@ impl Bulk {
         self.input.advance(bytes);
     }
 
+    /// Publishes one QoS 1 message of this size. Returns `false` if the node closes the connection instead of
+    /// acknowledging the message.
+    pub(crate) async fn is_acknowledged(&mut self, bytes: usize) -> bool {
+        let publish = message("other", Qos::AtLeastOnce, 1, vec![0; bytes].into());
+        self.send(&Packet::Publish(publish)).await;
+        matches!(self.recv().await, Some(Packet::Puback(_)))
+    }
+
     /// Sends DISCONNECT, and waits until the broker has closed the connection.
     pub(crate) async fn disconnect(mut self) {
         let disconnect = codec::Disconnect::new(ReasonCode::Success);

@@ -67,6 +67,9 @@ fn close_largest(resources: &Resources) {
         STALLED_AFTER
     };
     chosen.extend(most_silent(stalled, excess, stall_min));
+    if chosen.is_empty() {
+        return;
+    }
     for mailbox in &chosen {
         mailbox.push(Mail::Close(CloseReason::QueueFull));
     }

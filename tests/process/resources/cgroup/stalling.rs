@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use codec::{Packet, ProtocolVersion, Qos};
+use codec::ProtocolVersion;
 use testkit::ports::Port;
-use testkit::{Cluster, ClusterOptions, ConnectOptions, skip, wait_until, wire};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, skip, wait_until};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use super::MIB;
 use super::connecting::prepare;
-use crate::harness::bulk::{Bulk, message};
+use crate::harness::bulk::Bulk;
 use crate::harness::scene::{options, publisher};
 use crate::transports::{listener, tcp, tls};
 
@@ -98,13 +97,11 @@ async fn assert_survives(name: &'static str, unfinished: Unfinished, clients: us
 
     drop(sockets);
     let options = ConnectOptions::transient("large", VERSION);
-    let large = message("large", Qos::AtLeastOnce, 1, Bytes::from(vec![0; 100_000]));
-    let large = wire::encode(&Packet::Publish(large), VERSION);
     wait_until("a large message is accepted", IN_TIME, async || {
         let Some(Ok((mut client, _))) = Bulk::attempt(cluster.mqtt(1), &options).await else {
             return false;
         };
-        client.write(&large).await && matches!(client.recv().await, Some(Packet::Puback(_)))
+        client.is_acknowledged(100_000).await
     })
     .await;
     assert_eq!(groups.oom_kills(), 0);
