@@ -72,6 +72,16 @@ const CLIENT_ID_BYTES_MAX: usize = 1_024;
 /// Selects the seeds whose clients have wills for groups, without changing what other seeds draw.
 const WILL_GROUPS_EVERY: u64 = 6;
 const WILL_GROUPS_REMAINDER: u64 = 3;
+/// Selects the seeds whose large messages go to many clients that do not read.
+const UNREAD_BROADCAST_EVERY: u64 = 12;
+const UNREAD_BROADCAST_REMAINDER: u64 = 11;
+/// The parts of a message that can be large.
+const MESSAGE_PARTS: [Dimension; 4] = [
+    D::TopicLength,
+    D::PayloadSize,
+    D::UserPropertySize,
+    D::PropertySize,
+];
 
 pub(crate) fn workload(seed: u64) -> Workload {
     let random = &mut Random::new(seed);
@@ -106,6 +116,19 @@ pub(crate) fn workload(seed: u64) -> Workload {
     // In every other workload, the ACL filters reach the clients through many groups.
     if sizes.contains_key(&D::AclFilters) && seed % 2 == 1 {
         sizes.insert(D::AclGroups, maximum(D::AclGroups, random));
+    }
+    // Every large part of a message meets the clients that buffer that message at the same time.
+    let has_large_messages = MESSAGE_PARTS.iter().any(|part| sizes.contains_key(part));
+    if has_large_messages && seed % UNREAD_BROADCAST_EVERY == UNREAD_BROADCAST_REMAINDER {
+        sizes.retain(|dimension, _| MESSAGE_PARTS.contains(dimension));
+        sizes.insert(D::Clients, maximum(D::Clients, random));
+        style = Style {
+            is_persistent: false,
+            behavior: Behavior::NotReading,
+            is_broadcast: true,
+            is_shared: false,
+            ..style
+        };
     }
     let mut workload = Workload { sizes, style };
     shrink(&mut workload, random);
@@ -196,11 +219,27 @@ fn shrink(workload: &mut Workload, random: &mut Random) {
     }
 }
 
+/// Returns whether the sessions end before their clients have read any message, which takes little time.
+fn is_unread_broadcast(workload: &Workload) -> bool {
+    let style = workload.style;
+    let has_only_large_messages = (workload.sizes.keys())
+        .all(|dimension| *dimension == D::Clients || MESSAGE_PARTS.contains(dimension));
+    has_only_large_messages
+        && style.behavior == Behavior::NotReading
+        && style.is_broadcast
+        && !style.is_persistent
+}
+
 /// How far a workload is beyond what a round can afford, or what fits a packet; 0 if it is not.
 fn excess(workload: &Workload) -> f64 {
     let input = workload.input();
     let size = |dimension| workload.size(dimension) as f64;
     let filter_bytes = size(D::GroupNameLength) + size(D::FilterLength).max(size(D::TopicLength));
+    let read_bytes = if is_unread_broadcast(workload) {
+        0.0
+    } else {
+        input.delivered_bytes
+    };
     let shares = [
         input.connects / 15_000.0,
         input.subscriptions / 40_000.0,
@@ -208,7 +247,7 @@ fn excess(workload: &Workload) -> f64 {
         input.matches / 2_000_000.0,
         input.name_bytes() / (24.0 * MIB),
         input.sent_bytes / (320.0 * MIB),
-        input.delivered_bytes / (640.0 * MIB),
+        read_bytes / (640.0 * MIB),
         (input.message_bytes + size(D::WillSize)) / 1_010_000.0,
         filter_bytes / 65_000.0,
     ];
@@ -228,6 +267,16 @@ mod tests {
             assert!(excess(&drawn) == 0.0, "seed {seed}: {drawn}");
             assert!(drawn.sizes.values().all(|size| *size >= FACTOR), "{drawn}");
             assert!((2..=8).contains(&drawn.sizes.len()), "seed {seed}: {drawn}");
+        }
+    }
+
+    #[test]
+    fn each_large_part_of_a_message_meets_thousands_of_clients_that_do_not_read() {
+        let drawn = Vec::from_iter((0..1_000).map(workload).filter(is_unread_broadcast));
+        for part in MESSAGE_PARTS {
+            // A topic stays shorter than the other parts, because each client sends it as a filter.
+            let is_large = |it: &Workload| it.size(part) >= 4_000 && it.size(D::Clients) >= 2_500;
+            assert!(drawn.iter().any(is_large), "{part:?}");
         }
     }
 
