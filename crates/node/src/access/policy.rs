@@ -110,8 +110,8 @@ impl AccessPolicy {
         next.users.settings = Arc::clone(settings);
         next.tokens = next.tokens.map(|it| it.with_settings(settings));
         cluster_bans::add_prefix_lengths(&mut next.prefix_lengths, &self.users.settings, settings);
-        if ClusterUser::have_other_groups(&self.users.settings, settings) {
-            next.history.record_unknown();
+        for user in ClusterUser::with_other_groups(&self.users.settings, settings) {
+            next.history.record_other_groups(&user);
         }
         let rules = rules::setting();
         if settings.get(&rules) == self.users.settings.get(&rules) {

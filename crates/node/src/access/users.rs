@@ -74,17 +74,23 @@ impl ClusterUser {
         next.is_some_and(|(name, _)| name.as_str().starts_with(PREFIX))
     }
 
-    /// Returns whether an existing user has other groups, or a user with groups was removed.
-    pub(crate) fn have_other_groups(before: &Settings, after: &Settings) -> bool {
+    /// Returns the existing users that have other groups, and the users with groups that were removed.
+    pub(crate) fn with_other_groups(before: &Settings, after: &Settings) -> Vec<String> {
         let groups = |setting: &Setting| {
             let user = serde_json::from_slice::<Self>(&setting.value);
             user.ok().map(|user| user.groups)
         };
-        let mut replaced = after.replaced_since(before).into_iter();
-        replaced.any(|(name, old)| match after.get(name) {
-            Some(new) => groups(old) != groups(new),
-            None => groups(old).is_some_and(|groups| !groups.is_empty()),
-        })
+        let mut users = Vec::new();
+        for (name, old) in after.replaced_since(before) {
+            let has_changed = match after.get(name) {
+                Some(new) => groups(old) != groups(new),
+                None => groups(old).is_some_and(|groups| !groups.is_empty()),
+            };
+            if has_changed && let Some(user) = name.as_str().strip_prefix(PREFIX) {
+                users.push(user.to_owned());
+            }
+        }
+        users
     }
 
     /// Returns the value of the user's setting.
@@ -266,10 +272,8 @@ mod tests {
         assert_eq!(revision(&before, "alice"), revision(&after, "alice"));
         assert_ne!(revision(&before, "bob"), revision(&after, "bob"));
         assert_eq!(before.fingerprint("bob"), after.fingerprint("bob"));
-        assert!(ClusterUser::have_other_groups(
-            &before.settings,
-            &after.settings
-        ));
+        let regrouped = ClusterUser::with_other_groups(&before.settings, &after.settings);
+        assert_eq!(regrouped, ["bob"]);
     }
 
     #[test]

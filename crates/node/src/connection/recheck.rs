@@ -75,8 +75,9 @@ impl Connection {
     /// Makes the sender apply the client's current rights to its backlog.
     pub(super) fn report_rights(&mut self) {
         let policy = &self.client.policy;
-        let may_withhold =
-            self.client.rights.are_limited() && policy.history.has_changed_within(policy.grace);
+        let user = self.client.principal.user();
+        let may_withhold = self.client.rights.are_limited()
+            && policy.history.has_changed_within(user, policy.grace);
         self.inform_sender(Input::RightsChanged { may_withhold });
     }
 

@@ -1,12 +1,13 @@
 //! The ACLs that were in effect recently. A queued message that one of them allowed is withheld
 //! instead of dropped, so that undoing a change restores it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use codec::TopicName;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::placeholders::Names;
 use super::{Acl, Rights, Subject};
@@ -19,6 +20,9 @@ const EARLIER_MAX: usize = 64;
 /// The lists that the earlier rights of one connection may hold, beyond which older rights are
 /// forgotten. They take about as much memory as the connection itself.
 const EARLIER_LISTS_MAX: usize = 256;
+/// Changes of ACL groups are remembered for this many buckets of users, which bounds their memory. The other
+/// users of a bucket only keep a denied backlog for longer.
+const USER_BUCKETS: u64 = 4_096;
 /// The memory of a rule, a filter and a level in addition to their text, including their indexes.
 const RULE_BYTES: usize = 256;
 const FILTER_BYTES: usize = 48;
@@ -29,9 +33,11 @@ const LEVEL_BYTES: usize = 48;
 pub(crate) struct AclHistory {
     /// Replaced ACLs, oldest first.
     earlier: VecDeque<Replaced>,
-    /// The last change before which any client may have had any right: the start of the process, a change
-    /// of groups, or a change that no longer fits into `earlier`.
+    /// The last change before which any client may have had any right: the start of the process, or a
+    /// change that no longer fits into `earlier`.
     unknown_before: Instant,
+    /// When the groups of a user in each bucket last changed.
+    regrouped: Arc<BTreeMap<u64, Instant>>,
 }
 
 /// An ACL that is no longer in effect.
@@ -67,12 +73,17 @@ pub(crate) struct EarlierRights {
     unknown_until: Instant,
 }
 
+fn bucket_of(user: &str) -> u64 {
+    xxh3_64(user.as_bytes()) % USER_BUCKETS
+}
+
 impl AclHistory {
     /// Creates the history of a process that has just started.
     pub(crate) fn new() -> Self {
         Self {
             earlier: VecDeque::new(),
             unknown_before: Instant::now(),
+            regrouped: Arc::default(),
         }
     }
 
@@ -87,17 +98,25 @@ impl AclHistory {
         }
     }
 
-    /// Records a change that the earlier ACLs do not describe.
-    pub(crate) fn record_unknown(&mut self) {
-        self.unknown_before = Instant::now();
+    /// Records that the groups of a user have changed, which the earlier ACLs do not describe.
+    pub(crate) fn record_other_groups(&mut self, user: &str) {
+        Arc::make_mut(&mut self.regrouped).insert(bucket_of(user), Instant::now());
     }
 
-    /// Returns whether anything has changed within `grace`.
-    pub(crate) fn has_changed_within(&self, grace: Duration) -> bool {
+    /// Returns the last change before which a client of this `user` may have had any right.
+    fn unknown_before_for(&self, user: Option<&str>) -> Instant {
+        match user.and_then(|user| self.regrouped.get(&bucket_of(user))) {
+            Some(regrouped) => self.unknown_before.max(*regrouped),
+            None => self.unknown_before,
+        }
+    }
+
+    /// Returns whether the rights of a client of this `user` may have changed within `grace`.
+    pub(crate) fn has_changed_within(&self, user: Option<&str>, grace: Duration) -> bool {
         let newest = self.earlier.back().map(|it| it.at);
         newest
             .into_iter()
-            .chain([self.unknown_before])
+            .chain([self.unknown_before_for(user)])
             .any(|at| at.elapsed() < grace)
     }
 
@@ -106,7 +125,7 @@ impl AclHistory {
         let earlier = self.earlier.iter().filter(|it| it.at.elapsed() < grace);
         let names = Names::of(subject);
         let mut rights: Vec<(Instant, Rights)> = Vec::new();
-        let (mut lists, mut unknown_before) = (0, self.unknown_before);
+        let (mut lists, mut unknown_before) = (0, self.unknown_before_for(subject.user));
         for Replaced { at, acl, .. } in earlier.rev() {
             let older = Rights::with_names(acl, subject, &names);
             if rights.last().is_some_and(|(_, newer)| *newer == older) {
@@ -183,15 +202,28 @@ mod tests {
         let until = history.unknown_before + GRACE;
         assert_eq!(withholding(&history, "b"), Some(until));
         history.unknown_before -= GRACE;
-        assert!(!history.has_changed_within(GRACE));
+        assert!(!history.has_changed_within(None, GRACE));
 
         history.record(&allowing("a"), GRACE);
-        assert!(history.has_changed_within(GRACE));
+        assert!(history.has_changed_within(None, GRACE));
         let until = history.earlier[0].at + GRACE;
         assert_eq!(withholding(&history, "a"), Some(until));
         assert_eq!(withholding(&history, "b"), None);
         history.earlier[0].at -= GRACE;
         assert_eq!(withholding(&history, "a"), None);
+    }
+
+    #[test]
+    fn a_change_of_groups_withholds_only_the_backlogs_of_that_user() {
+        let mut history = AclHistory::new();
+        history.unknown_before -= GRACE;
+        history.record_other_groups("alice");
+        let topic = TopicName::try_from("a").unwrap();
+        for (user, expected) in [(Some("alice"), true), (Some("bob"), false), (None, false)] {
+            let rights = history.rights(subject(user, "c"), GRACE);
+            assert_eq!(rights.withheld_until(&topic).is_some(), expected);
+            assert_eq!(history.has_changed_within(user, GRACE), expected);
+        }
     }
 
     #[test]
