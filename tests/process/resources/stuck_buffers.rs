@@ -1,12 +1,14 @@
 //! Many connections that each hold a little cannot keep the budget for buffers full.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Qos};
 use testkit::ports::Port;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until, wire};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
 
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::scene::options;
@@ -107,6 +109,77 @@ async fn short_unfinished_packets_are_closed_if_they_fill_the_budget() {
 }
 
 #[tokio::test]
+async fn idle_clients_with_long_aliases_are_closed_if_they_fill_the_budget() {
+    let cluster = start("idle_clients_with_long_aliases_are_closed_if_they_fill_the_budget").await;
+    let mut idle = Vec::new();
+    for number in 0..STUCK_CLIENTS {
+        let mut client = connect(&cluster, &format!("idle-{number}")).await;
+        let mut publish = message(&"t".repeat(9_000), Qos::AtMostOnce, 0, Bytes::new());
+        publish.topic_alias = Some(NonZeroU16::MIN);
+        client.send(&Packet::Publish(publish)).await;
+        idle.push(client);
+    }
+    assert_recovers(&cluster).await;
+}
+
+#[tokio::test]
+async fn paused_publishers_leave_room_in_the_budget() {
+    let name = "paused_publishers_leave_room_in_the_budget";
+    let single = ClusterOptions {
+        nodes: 1,
+        limits: "buffers_max_bytes = \"4MiB\"\npublish_rate = 1",
+        ..options()
+    };
+    let cluster = Cluster::start(name, single).await;
+    let publish = message("t", Qos::AtLeastOnce, 1, Bytes::from(vec![b'x'; 150]));
+    let batch = wire::encode(&Packet::Publish(publish), VERSION).repeat(75);
+    let mut paused = Vec::new();
+    for number in 0..STUCK_CLIENTS {
+        paused.push(connect(&cluster, &format!("paused-{number}")).await);
+    }
+    for client in &mut paused {
+        assert!(client.write(&batch).await);
+        assert!(matches!(client.recv().await, Some(Packet::Puback(_))));
+    }
+    let mut publisher = connect(&cluster, "large").await;
+    assert!(publisher.is_acknowledged(100_000).await);
+}
+
+#[tokio::test]
+async fn a_decrypted_record_counts_only_once_while_its_publisher_is_paused() {
+    /// The budget has room for one record of each client, but not for two.
+    const CLIENTS: usize = 220;
+    let name = "a_decrypted_record_counts_only_once_while_its_publisher_is_paused";
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
+    let single = ClusterOptions {
+        nodes: 1,
+        listeners: listener("mqtts", &port, &files.server()),
+        limits: "buffers_max_bytes = \"4MiB\"\npublish_rate = 1",
+        ..options()
+    };
+    let cluster = Cluster::start(name, single).await;
+    let connector = tls::connector(&files.authority, None, &tls::BOTH);
+    let publish = message("t", Qos::AtLeastOnce, 1, Bytes::from(vec![b'x'; 150]));
+    let batch = wire::encode(&Packet::Publish(publish), VERSION).repeat(75);
+    let mut paused = Vec::new();
+    for number in 0..CLIENTS {
+        let mut stream = tls::connected(&port, &connector, &format!("paused-{number}")).await;
+        stream.write_all(&batch).await.unwrap();
+        paused.push(stream);
+    }
+    for stream in &mut paused {
+        // These bytes include the third PUBACK, which the rate limit delays by two seconds.
+        let mut responses = [0; 15];
+        let read = timeout(IN_TIME, stream.read_exact(&mut responses)).await;
+        read.expect("the client is acknowledged in time").unwrap();
+    }
+    let closed = "holdfast_connections_closed_total";
+    let closed = cluster.metric(1, closed, ("reason", "overload")).await;
+    assert!(closed < 1.0, "{closed}");
+}
+
+#[tokio::test]
 async fn a_trickle_of_bytes_does_not_protect_an_unfinished_packet() {
     let cluster = start("a_trickle_of_bytes_does_not_protect_an_unfinished_packet").await;
     let mut stuck = start_uploads(&cluster).await;
@@ -194,7 +267,9 @@ async fn unfinished_tls_records_count_toward_the_budget() {
     let mut stuck = Vec::new();
     for number in 0..STUCK_CLIENTS {
         let client_id = format!("stuck-{number}");
-        let mut socket = tls::connected_socket(&port, &connector, &client_id).await;
+        let (mut socket, _) = tls::connected(&port, &connector, &client_id)
+            .await
+            .into_inner();
         let record = tls::unfinished_record(12_000);
         socket.write_all(&record).await.unwrap();
         stuck.push(socket);

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::BytesMut;
 use codec::{Packet, ReasonCode};
 use testkit::certificates::{Authority, CertificateFiles, Subject};
 use testkit::connect::ConnectError;
@@ -94,22 +95,27 @@ pub(crate) async fn encrypt(
     connector.connect(name, stream).await
 }
 
-/// Connects a client, and returns the socket beneath TLS, on which a test can send parts of records.
-pub(crate) async fn connected_socket(
+/// Connects a client, and reads its CONNACK.
+pub(crate) async fn connected(
     port: &Port,
     connector: &TlsConnector,
     client_id: &str,
-) -> TcpStream {
+) -> TlsStream<TcpStream> {
     let socket = tcp(port.address()).await;
     let mut stream = encrypt(connector, socket, "localhost").await.unwrap();
     let options = transient(client_id);
     let connect = Packet::Connect(Box::new(options.packet()));
     let connect = wire::encode(&connect, options.version);
     stream.write_all(&connect).await.unwrap();
-    let mut connack = [0; 4];
-    stream.read_exact(&mut connack).await.unwrap();
-    assert_eq!((connack[0], connack[3]), (0x20, 0));
-    stream.into_inner().0
+    let (mut decoder, mut input) = (wire::decoder(options.version), BytesMut::new());
+    loop {
+        assert!(stream.read_buf(&mut input).await.unwrap() > 0, "closed");
+        match decoder.decode(&mut input).unwrap() {
+            None => {}
+            Some(Packet::Connack(connack)) if !connack.reason_code.is_error() => return stream,
+            Some(other) => panic!("{client_id}: {other:?} instead of CONNACK"),
+        }
+    }
 }
 
 /// Returns the header of a record with the most application data, and this many of its bytes.

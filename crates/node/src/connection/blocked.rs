@@ -22,6 +22,11 @@ const INPUT_BYTES_UNPROCESSED_MAX: usize = 64 * 1024;
 /// be paused together, and each keeps what it has read.
 const PAUSED_READ_BYTES: usize = 1024;
 
+/// Returns the size of a read that adds little to the `input_bytes` of a connection, or else doubles them.
+pub(super) fn small_read_bytes(input_bytes: usize) -> usize {
+    input_bytes.max(PAUSED_READ_BYTES)
+}
+
 /// What holds back the client's packets, beyond the work that they have started.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
@@ -178,7 +183,7 @@ impl Connection {
     pub(super) fn read_bytes_wanted(&self, reading: &Reading) -> usize {
         let input_bytes = self.wire.input.len();
         if reading.blocked.is_some() {
-            return input_bytes.max(PAUSED_READ_BYTES);
+            return small_read_bytes(input_bytes);
         }
         let may_wait = || {
             self.gate.waits_for.is_some()
@@ -187,9 +192,6 @@ impl Connection {
         };
         if input_bytes < PAUSED_READ_BYTES && may_wait() {
             return PAUSED_READ_BYTES;
-        }
-        if self.broker.resources.pressure.budget.is_full() {
-            return INPUT_BYTES_FULL_MAX;
         }
         READ_BYTES_MAX
     }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::broker::Broker;
 use crate::connection::Connection;
-use crate::connection::blocked::{BlockedGauge, Gate, Reading};
+use crate::connection::blocked::{BlockedGauge, Gate, Reading, small_read_bytes};
 use crate::connection::client::Client;
 use crate::connection::end::End;
 use crate::connection::intake::Blocked;
@@ -96,7 +96,8 @@ impl Connection {
         can_continue: bool,
         timer: Pin<&mut Sleep>,
     ) -> Wakeup {
-        let read_bytes_max = self.read_bytes_max().min(self.read_bytes_wanted(reading));
+        let wanted_bytes = self.read_bytes_max().min(self.read_bytes_wanted(reading));
+        let small_bytes = wanted_bytes.min(small_read_bytes(self.wire.input.len()));
         let has_output = self.wire.has_output();
         let is_behind = !self.has_output_capacity() || self.has_unread_responses();
         let Self {
@@ -108,6 +109,15 @@ impl Connection {
             mailbox,
             ..
         } = self;
+        // Thousands of idle connections have started their reads before the budget became tight.
+        let budget = wire.share.budget();
+        let read_bytes_max = move || {
+            if budget.is_tight() {
+                small_bytes
+            } else {
+                wanted_bytes
+            }
+        };
         tokio::select! {
             written = wire.output.write(&mut wire.writer), if has_output => self.has_written(written, is_behind),
             read = wire.tls_input.read(&mut wire.reader, &mut wire.input, read_bytes_max), if reading.reads => {

@@ -218,12 +218,12 @@ impl Connection {
         });
     }
 
-    /// Shows the node since when this connection has waited for its client. Input that waits for the broker,
-    /// for example because of a rate limit, is not the client's doing.
+    /// Shows the node since when this connection has held memory without progress.
     fn report_stalls(&mut self, has_queue: bool) {
-        let is_input_incomplete = self.wire.input_bytes() > 0 && self.has_processed_input();
         let stalls = &mut self.stalls;
-        stalls.input.update(is_input_incomplete, self.now);
+        stalls
+            .input
+            .update(self.wire.received_bytes() > 0, self.now);
         stalls.queue.update(has_queue, self.now);
         stalls.output.update(!self.wire.output.is_empty(), self.now);
         self.mailbox.progress.set_stalled_since(stalls.since());

@@ -1,11 +1,11 @@
-//! Measures for how long a client has made no use of the memory that its connection holds.
+//! Measures for how long a connection has held memory without progress.
 //!
 //! Each kind of memory has its own kind of progress, so that a few bytes of an endless packet, or a
 //! PINGREQ from a subscriber that acknowledges nothing, do not hide a stall.
 
 use codec::Timestamp;
 
-/// One wait for the client.
+/// One wait that holds memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stall {
     since: Option<Timestamp>,
@@ -17,7 +17,7 @@ impl Stall {
         self.since = None;
     }
 
-    /// Records whether the connection waits for its client now.
+    /// Records whether the connection is waiting now.
     pub(super) fn update(&mut self, is_waiting: bool, now: Timestamp) {
         if is_waiting {
             self.since.get_or_insert(now);
@@ -30,7 +30,7 @@ impl Stall {
 /// The waits of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Stalls {
-    /// For the rest of an incoming packet. Ends when a packet is complete.
+    /// For the next packet, while input or long Topic Aliases take memory. Ends when a packet is processed.
     pub(super) input: Stall,
     /// For the chance to send a queued message. Ends when a message is sent.
     pub(super) queue: Stall,

@@ -35,17 +35,17 @@ thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]);
 }
 
-/// Appends up to `max` bytes (at least 1) to `input`. Returns 0 if the client has closed the
-/// connection. Cancel-safe.
+/// Appends up to `max()` bytes (at least 1) to `input`, where `max` is called when the bytes arrive. Returns 0
+/// if the client has closed the connection. Cancel-safe.
 pub(super) async fn read(
     reader: &mut Reader,
     input: &mut BytesMut,
-    max: usize,
+    max: impl Fn() -> usize,
 ) -> io::Result<usize> {
-    poll_fn(|context| {
+    poll_fn(move |context| {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut scratch = ReadBuf::new(scratch);
-            let mut arrived = scratch.take(max);
+            let mut arrived = scratch.take(max());
             match Pin::new(&mut *reader).poll_read(context, &mut arrived) {
                 Poll::Ready(Ok(())) => {
                     input.extend_from_slice(arrived.filled());
@@ -59,7 +59,7 @@ pub(super) async fn read(
     .await
 }
 
-/// The input that TLS holds, because it cannot decrypt a record until all of it has arrived.
+/// The input that TLS holds: an incomplete record, and the plaintext that has not been read yet.
 #[derive(Debug)]
 pub(super) struct TlsInput(Option<Arc<InputMeter>>);
 
@@ -73,7 +73,7 @@ impl TlsInput {
         &self,
         reader: &mut Reader,
         input: &mut BytesMut,
-        max: usize,
+        max: impl Fn() -> usize,
     ) -> Option<io::Result<usize>> {
         let bytes_before = self.bytes();
         let has_changed = move || self.bytes() != bytes_before;
@@ -90,7 +90,7 @@ pub(super) struct Wire {
     pub(super) writer: Writer,
     /// Bytes read but not yet decoded.
     pub(super) input: BytesMut,
-    /// Bytes read but not yet decrypted.
+    /// Bytes that TLS has read, but not yet passed on.
     pub(super) tls_input: TlsInput,
     /// The unprocessed input at the last call of [`Self::input_growth`].
     checked_input_bytes: usize,
@@ -139,14 +139,19 @@ impl Wire {
     /// Charges the buffers to the budget, and returns their total size. That includes shared
     /// content, which is charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let received = self.input_bytes().saturating_add(self.alias_bytes);
+        let received = self.received_bytes();
         self.share
             .set(received.saturating_add(self.output.own_bytes()));
         received.saturating_add(self.output.len())
     }
 
+    /// Returns the memory of what the client has sent: its unprocessed input and its long Topic Aliases.
+    pub(super) fn received_bytes(&self) -> usize {
+        self.input_bytes().saturating_add(self.alias_bytes)
+    }
+
     /// Returns the memory of the unprocessed input.
-    pub(super) fn input_bytes(&self) -> usize {
+    fn input_bytes(&self) -> usize {
         self.input.len().saturating_add(self.tls_input.bytes())
     }
 
@@ -216,12 +221,10 @@ impl Wire {
                 return Ok(Some(packet));
             }
             let (reader, input) = (&mut self.reader, &mut self.input);
-            match self.tls_input.read(reader, input, READ_BYTES_MAX).await {
-                Some(Ok(0) | Err(_)) => {
-                    self.has_ended = true;
-                    return Ok(None);
-                }
-                Some(Ok(_)) | None => {}
+            let read = self.tls_input.read(reader, input, || READ_BYTES_MAX).await;
+            if let Some(Ok(0) | Err(_)) = read {
+                self.has_ended = true;
+                return Ok(None);
             }
             if self.has_no_memory() {
                 return Ok(None);
@@ -253,7 +256,7 @@ impl Wire {
     pub(super) fn read_available(&mut self) -> bool {
         while !self.has_ended && self.input.len() < READ_BYTES_MAX && !self.share.budget().is_full()
         {
-            let read = read(&mut self.reader, &mut self.input, READ_BYTES_MAX).now_or_never();
+            let read = read(&mut self.reader, &mut self.input, || READ_BYTES_MAX).now_or_never();
             match read {
                 None => break,
                 Some(Ok(0) | Err(_)) => self.has_ended = true,

@@ -14,7 +14,7 @@ pub(crate) type Mark = NonZeroU64;
 pub(crate) struct Progress {
     publishing: AtomicU64,
     receiving: AtomicU64,
-    /// In milliseconds; 0 if the connection does not wait for its client.
+    /// In milliseconds; 0 if the connection holds no memory that waits.
     stalled_since: AtomicU64,
 }
 
@@ -27,7 +27,7 @@ impl Progress {
             .store(receiving.map_or(0, Mark::get), Relaxed);
     }
 
-    /// Records since when the connection has held memory without progress by its client.
+    /// Records since when the connection has held memory without progress.
     pub(crate) fn set_stalled_since(&self, since: Option<Timestamp>) {
         let since_ms = since.map_or(0, Timestamp::as_millis);
         self.stalled_since.store(since_ms, Relaxed);

@@ -31,7 +31,7 @@ impl InputMeter {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// Returns by how much the input buffer of TLS exceeds that of an idle connection.
+    /// Returns how much more memory TLS uses for input than it does for an idle connection.
     pub(crate) fn tls_buffer_bytes(&self) -> usize {
         self.tls_buffer.load(Ordering::Relaxed)
     }
@@ -67,6 +67,12 @@ impl Records {
         }
     }
 
+    /// Returns by how much the buffer of rustls has grown, if that buffer has this much free space.
+    fn buffer_growth(&self, free_bytes: usize) -> usize {
+        let size = self.unprocessed.saturating_add(free_bytes);
+        size.saturating_sub(IDLE_BUFFER_BYTES)
+    }
+
     /// Returns the bytes that complete the current record, once its header has arrived.
     fn missing_bytes(&self) -> usize {
         (RECORD_HEADER_BYTES + usize::from(self.length)).saturating_sub(self.arrived)
@@ -99,13 +105,6 @@ impl Metered {
             ..Self::plain(stream, meter)
         }
     }
-
-    /// Records that rustls has processed every complete record.
-    fn forget_complete_records(&mut self) {
-        if let Some(records) = &mut self.records {
-            records.unprocessed = records.arrived;
-        }
-    }
 }
 
 impl AsyncRead for Metered {
@@ -116,8 +115,8 @@ impl AsyncRead for Metered {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if let Some(records) = &this.records {
-            let size = records.unprocessed.saturating_add(buffer.remaining());
-            let growth = size.saturating_sub(IDLE_BUFFER_BYTES);
+            // rustls reads only when it has returned all plaintext.
+            let growth = records.buffer_growth(buffer.remaining());
             this.meter.tls_buffer.store(growth, Ordering::Relaxed);
         }
         let filled_before = buffer.filled().len();
@@ -166,13 +165,40 @@ impl AsyncWrite for Metered {
 #[derive(Debug)]
 pub(crate) struct Encrypted(TlsStream<Metered>);
 
+/// A reader without data, which notes the free space that it is offered.
+struct Probe {
+    free_bytes: usize,
+}
+
+impl io::Read for Probe {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.free_bytes = buffer.len();
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+}
+
 impl Encrypted {
-    pub(super) fn new(mut stream: TlsStream<Metered>) -> Self {
-        let (socket, _) = stream.get_mut();
-        socket.forget_complete_records();
-        // The measurement from the handshake would otherwise last until the next read.
-        socket.meter.tls_buffer.store(0, Ordering::Relaxed);
-        Self(stream)
+    pub(super) fn new(stream: TlsStream<Metered>) -> Self {
+        let mut encrypted = Self(stream);
+        encrypted.measure();
+        encrypted
+    }
+
+    /// Updates the meter when rustls has processed every complete record. rustls shrinks its buffer only
+    /// before a read, which a paused connection does not make, so this starts a read that finds nothing.
+    fn measure(&mut self) {
+        let (socket, connection) = self.0.get_mut();
+        let Some(records) = &mut socket.records else {
+            return;
+        };
+        records.unprocessed = records.arrived;
+        let mut probe = Probe { free_bytes: 0 };
+        drop(connection.read_tls(&mut probe));
+        // rustls returns an error again to the next read.
+        let state = connection.process_new_packets();
+        let plaintext_bytes = state.map_or(0, |state| state.plaintext_bytes_to_read());
+        let bytes = plaintext_bytes.saturating_add(records.buffer_growth(probe.free_bytes));
+        socket.meter.tls_buffer.store(bytes, Ordering::Relaxed);
     }
 
     pub(super) fn meter(&self) -> &Arc<InputMeter> {
@@ -188,8 +214,7 @@ impl AsyncRead for Encrypted {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.0).poll_read(context, buffer))?;
-        let (socket, _) = self.0.get_mut();
-        socket.forget_complete_records();
+        self.measure();
         Poll::Ready(Ok(()))
     }
 }

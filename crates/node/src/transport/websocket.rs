@@ -211,10 +211,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         }
     }
 
-    /// Reads from the socket once. Returns 0 if it is closed.
-    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    /// Reads up to `max` bytes from the socket. Returns 0 if it is closed.
+    fn poll_fill(&mut self, context: &mut Context<'_>, max: usize) -> Poll<io::Result<usize>> {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut scratch = ReadBuf::new(scratch);
+            let mut scratch = scratch.take(max);
             ready!(Pin::new(&mut self.stream).poll_read(context, &mut scratch))?;
             self.raw.extend_from_slice(scratch.filled());
             Poll::Ready(Ok(scratch.filled().len()))
@@ -255,7 +256,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WebSocket<S> {
                 // section 5.5.1).
                 Ok(Event::Close) => return Poll::Ready(Ok(())),
                 Ok(Event::Incomplete) => {
-                    if ready!(this.poll_fill(context))? == 0 {
+                    // Nothing counts the bytes that are read beyond what the caller wants.
+                    if ready!(this.poll_fill(context, buffer.remaining()))? == 0 {
                         return Poll::Ready(Ok(()));
                     }
                 }

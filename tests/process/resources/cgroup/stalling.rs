@@ -74,7 +74,8 @@ async fn assert_survives(name: &'static str, unfinished: Unfinished, clients: us
     for number in 0..clients {
         sockets.push(match unfinished {
             Unfinished::TlsRecord => {
-                tls::connected_socket(&port, &connector, &format!("stalled-{number}")).await
+                let stream = tls::connected(&port, &connector, &format!("stalled-{number}")).await;
+                stream.into_inner().0
             }
             Unfinished::ClientHello | Unfinished::UpgradeRequest => tcp(port.address()).await,
         });

@@ -167,7 +167,7 @@ pub(super) fn discarded(
 /// client that has sent more may have closed only its own side, and is still served. Cancel-safe.
 async fn abandoned(wire: &mut Wire) {
     if wire.input.is_empty() {
-        let read = wire::read(&mut wire.reader, &mut wire.input, 1).await;
+        let read = wire::read(&mut wire.reader, &mut wire.input, || 1).await;
         if matches!(read, Ok(0) | Err(_)) {
             wire.has_ended = true;
             return;
