@@ -74,6 +74,22 @@ async fn assert_recovers(cluster: &Cluster) {
     assert!(closed().await < f64::from(STUCK_CLIENTS));
 }
 
+/// Like [`assert_recovers`], while each of the `clients` keeps sending these `bytes`.
+async fn assert_recovers_while_sending(cluster: &Cluster, clients: &mut [Bulk], bytes: &[u8]) {
+    let trickle = async {
+        loop {
+            for client in &mut *clients {
+                client.write(bytes).await;
+            }
+            let_pass(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = assert_recovers(cluster) => {}
+        () = trickle => {}
+    }
+}
+
 #[tokio::test]
 async fn subscribers_with_short_queues_are_closed_if_they_fill_the_budget() {
     let cluster = start("subscribers_with_short_queues_are_closed_if_they_fill_the_budget").await;
@@ -109,17 +125,23 @@ async fn short_unfinished_packets_are_closed_if_they_fill_the_budget() {
 }
 
 #[tokio::test]
-async fn idle_clients_with_long_aliases_are_closed_if_they_fill_the_budget() {
-    let cluster = start("idle_clients_with_long_aliases_are_closed_if_they_fill_the_budget").await;
-    let mut idle = Vec::new();
+async fn active_clients_with_long_aliases_are_closed_if_they_fill_the_budget() {
+    let cluster =
+        start("active_clients_with_long_aliases_are_closed_if_they_fill_the_budget").await;
+    let mut clients = Vec::new();
     for number in 0..STUCK_CLIENTS {
-        let mut client = connect(&cluster, &format!("idle-{number}")).await;
+        let mut client = connect(&cluster, &format!("device-{number}")).await;
         let mut publish = message(&"t".repeat(9_000), Qos::AtMostOnce, 0, Bytes::new());
         publish.topic_alias = Some(NonZeroU16::MIN);
         client.send(&Packet::Publish(publish)).await;
-        idle.push(client);
+        clients.push(client);
     }
-    assert_recovers(&cluster).await;
+    assert_recovers_while_sending(
+        &cluster,
+        &mut clients,
+        &wire::encode(&Packet::Pingreq, VERSION),
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -183,18 +205,7 @@ async fn a_decrypted_record_counts_only_once_while_its_publisher_is_paused() {
 async fn a_trickle_of_bytes_does_not_protect_an_unfinished_packet() {
     let cluster = start("a_trickle_of_bytes_does_not_protect_an_unfinished_packet").await;
     let mut stuck = start_uploads(&cluster).await;
-    let trickle = async {
-        loop {
-            for client in &mut stuck {
-                client.write(b"x").await;
-            }
-            let_pass(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::select! {
-        () = assert_recovers(&cluster) => {}
-        () = trickle => {}
-    }
+    assert_recovers_while_sending(&cluster, &mut stuck, b"x").await;
 }
 
 #[tokio::test]

@@ -16,6 +16,7 @@ use crate::connection::end::End;
 use crate::connection::retained::Barrier;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::backlog::Backlog;
+use crate::delivery::budget::UNCOUNTED_MAX;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::member_load::Activity;
 use crate::metrics::causes::CloseCause;
@@ -221,11 +222,11 @@ impl Connection {
     /// Shows the node since when this connection has held memory without progress.
     fn report_stalls(&mut self, has_queue: bool) {
         let stalls = &mut self.stalls;
-        stalls
-            .input
-            .update(self.wire.received_bytes() > 0, self.now);
+        stalls.input.update(self.wire.input_bytes() > 0, self.now);
         stalls.queue.update(has_queue, self.now);
         stalls.output.update(!self.wire.output.is_empty(), self.now);
+        let has_counted_aliases = self.wire.alias_bytes > UNCOUNTED_MAX;
+        stalls.aliases.update(has_counted_aliases, self.now);
         self.mailbox.progress.set_stalled_since(stalls.since());
     }
 

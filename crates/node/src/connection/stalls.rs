@@ -30,18 +30,20 @@ impl Stall {
 /// The waits of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Stalls {
-    /// For the next packet, while input or long Topic Aliases take memory. Ends when a packet is processed.
+    /// For the processing of input. Ends when a packet is processed.
     pub(super) input: Stall,
     /// For the chance to send a queued message. Ends when a message is sent.
     pub(super) queue: Stall,
     /// For space in the socket. Ends when the socket takes any bytes.
     pub(super) output: Stall,
+    /// For the release of Topic Aliases that count toward the budget. No packet ends this wait.
+    pub(super) aliases: Stall,
 }
 
 impl Stalls {
     /// Returns when the longest of the current waits started.
     pub(super) fn since(&self) -> Option<Timestamp> {
-        let stalls = [self.input, self.queue, self.output];
+        let stalls = [self.input, self.queue, self.output, self.aliases];
         stalls.into_iter().filter_map(|stall| stall.since).min()
     }
 }

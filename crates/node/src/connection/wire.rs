@@ -139,19 +139,14 @@ impl Wire {
     /// Charges the buffers to the budget, and returns their total size. That includes shared
     /// content, which is charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let received = self.received_bytes();
+        let received = self.input_bytes().saturating_add(self.alias_bytes);
         self.share
             .set(received.saturating_add(self.output.own_bytes()));
         received.saturating_add(self.output.len())
     }
 
-    /// Returns the memory of what the client has sent: its unprocessed input and its long Topic Aliases.
-    pub(super) fn received_bytes(&self) -> usize {
-        self.input_bytes().saturating_add(self.alias_bytes)
-    }
-
     /// Returns the memory of the unprocessed input.
-    fn input_bytes(&self) -> usize {
+    pub(super) fn input_bytes(&self) -> usize {
         self.input.len().saturating_add(self.tls_input.bytes())
     }
 
