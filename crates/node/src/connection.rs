@@ -79,7 +79,7 @@ use crate::connection::rate_limit::ClientRates;
 use crate::connection::retained::RetainedReads;
 use crate::connection::routing::Routing;
 use crate::connection::session_store::SessionStore;
-use crate::connection::stalls::Stalls;
+use crate::connection::stalls::ConnectionStalls;
 use crate::connection::subscribe::PendingSubscriptions;
 use crate::connection::topic_aliases::{Aliases, InboundAliases, OutboundAliases};
 use crate::connection::wire::Wire;
@@ -137,7 +137,7 @@ pub(crate) struct Connection {
     membership: Option<Box<Membership>>,
     requests: Requests,
     aliases: Aliases,
-    stalls: Stalls,
+    stalls: ConnectionStalls,
     /// The connection's progress in a node drain.
     drain_state: DrainState,
     /// Whether the drain has ignored a PUBLISH, which no later one may overtake.
@@ -201,7 +201,7 @@ impl Connection {
             retained,
             membership: None,
             requests: Requests::default(),
-            stalls: Stalls::default(),
+            stalls: ConnectionStalls::default(),
             drain_state: DrainState::No,
             has_skipped_publish: false,
             now: clock::timestamp(),

@@ -15,6 +15,7 @@ use crate::harness::scene::options;
 use crate::transports::{listener, tls};
 
 const LIMITS: &str = "buffers_max_bytes = \"4MiB\"";
+const BUFFERS_MAX_BYTES: f64 = 4.0 * 1024.0 * 1024.0;
 /// With about 12 KB of the budget each, these clients exceed the limit.
 const STUCK_CLIENTS: u32 = 450;
 const IN_TIME: Duration = Duration::from_secs(40);
@@ -55,22 +56,26 @@ async fn start_uploads(cluster: &Cluster) -> Vec<Bulk> {
     stuck
 }
 
-/// Checks that the node closes some of the stuck clients, and then accepts a large message.
 async fn assert_recovers(cluster: &Cluster) {
+    assert_recovers_below(cluster, BUFFERS_MAX_BYTES).await;
+}
+
+/// Checks that the node closes enough of the stuck clients to accept a large message at the first attempt.
+async fn assert_recovers_below(cluster: &Cluster, buffers_max_bytes: f64) {
     let closed = async || {
         let name = "holdfast_connections_closed_total";
         cluster.metric(1, name, ("reason", "overload")).await
     };
-    let are_closed = async || closed().await > 0.0;
-    wait_until("stuck clients are closed", IN_TIME, are_closed).await;
-    // The remaining ones can leave too little of the budget, and are closed only when that is full again.
-    wait_until("a large message is accepted", IN_TIME, async || {
-        connect(cluster, "large")
-            .await
-            .is_acknowledged(100_000)
-            .await
+    wait_until("stuck clients are closed", IN_TIME, async || {
+        let samples = cluster.metrics(1).await;
+        let used = samples
+            .iter()
+            .find(|it| it.name == "holdfast_buffers_bytes");
+        closed().await > 0.0 && used.is_some_and(|it| it.value < buffers_max_bytes * 0.8)
     })
     .await;
+    let mut publisher = connect(cluster, "large").await;
+    assert!(publisher.is_acknowledged(100_000).await);
     assert!(closed().await < f64::from(STUCK_CLIENTS));
 }
 
@@ -121,6 +126,29 @@ async fn subscribers_with_short_queues_are_closed_if_they_fill_the_budget() {
 async fn short_unfinished_packets_are_closed_if_they_fill_the_budget() {
     let cluster = start("short_unfinished_packets_are_closed_if_they_fill_the_budget").await;
     let _stuck = start_uploads(&cluster).await;
+    assert_recovers(&cluster).await;
+}
+
+#[tokio::test]
+async fn stalls_that_start_at_different_times_do_not_leave_the_budget_nearly_full() {
+    /// Each of these holds 12 KiB of the budget, and together they exceed it by 2%.
+    const CLIENTS: usize = 348;
+    const EARLY_CLIENTS: usize = 15;
+    let name = "stalls_that_start_at_different_times_do_not_leave_the_budget_nearly_full";
+    let cluster = start(name).await;
+    let mut stuck = Vec::new();
+    for number in 0..CLIENTS {
+        stuck.push(connect(&cluster, &format!("stuck-{number}")).await);
+    }
+    let mut publish = message(&"t".repeat(9_000), Qos::AtMostOnce, 0, Bytes::new());
+    publish.topic_alias = Some(NonZeroU16::MIN);
+    let publish = Packet::Publish(publish);
+    for (number, client) in stuck.iter_mut().enumerate() {
+        if number == EARLY_CLIENTS {
+            let_pass(Duration::from_secs(2)).await;
+        }
+        client.send(&publish).await;
+    }
     assert_recovers(&cluster).await;
 }
 
@@ -259,7 +287,7 @@ async fn subscribers_with_one_message_each_are_closed_if_they_fill_the_budget() 
         let published = publisher.publish(name, 1, payloads(2, 3_000)).await;
         assert_eq!(published.acknowledged, 2);
     }
-    assert_recovers(&cluster).await;
+    assert_recovers_below(&cluster, 1024.0 * 1024.0).await;
 }
 
 #[tokio::test]

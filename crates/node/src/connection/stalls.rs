@@ -29,7 +29,7 @@ impl Stall {
 
 /// The waits of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Stalls {
+pub(super) struct ConnectionStalls {
     /// For the processing of input. Ends when a packet is processed.
     pub(super) input: Stall,
     /// For the chance to send a queued message. Ends when a message is sent.
@@ -40,7 +40,7 @@ pub(super) struct Stalls {
     pub(super) aliases: Stall,
 }
 
-impl Stalls {
+impl ConnectionStalls {
     /// Returns when the longest of the current waits started.
     pub(super) fn since(&self) -> Option<Timestamp> {
         let stalls = [self.input, self.queue, self.output, self.aliases];
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn progress_of_one_kind_does_not_hide_a_stall_of_another() {
         let [first, second] = [1, 2].map(Timestamp::from_millis);
-        let mut stalls = Stalls::default();
+        let mut stalls = ConnectionStalls::default();
         stalls.queue.update(true, first);
         stalls.input.update(true, first);
         stalls.input.end();

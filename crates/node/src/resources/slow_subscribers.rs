@@ -9,7 +9,7 @@ use raft_store::CloseReason;
 
 use crate::base::{clock, ticks};
 use crate::delivery::backlog::STUCK_AFTER;
-use crate::delivery::budget::{LARGE_BYTES, cost};
+use crate::delivery::budget::{BufferBudget, LARGE_BYTES, cost};
 use crate::delivery::mailbox::Mail;
 use crate::metrics::count;
 use crate::resources::Resources;
@@ -21,29 +21,86 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const ACTIVE_HELD_BYTES_MIN: usize = 16 * 1024;
 /// Unless memory is low, such a connection gets this long for a packet, so that a slow link or a slow
 /// handler is not taken for a stall.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
+const STALL_MIN: Duration = Duration::from_secs(5);
+/// For this long after the budget was full, stalled connections are still closed. Stalls start at different
+/// times, so closing only the first ones can leave the budget just below its limit.
+const FOLLOW_UP: Duration = STALL_MIN.saturating_add(Duration::from_secs(1));
+
+/// Which connections a check may close.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Closable {
+    LargeOrStalled,
+    Stalled,
+}
+
+/// How much of the budget is in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Usage {
+    Normal,
+    Tight,
+    Full,
+}
+
+impl Usage {
+    fn of(budget: &BufferBudget) -> Self {
+        if budget.is_full() {
+            Self::Full
+        } else if budget.is_tight() {
+            Self::Tight
+        } else {
+            Self::Normal
+        }
+    }
+}
+
+/// Decides at each check which connections may be closed.
+#[derive(Debug, Default)]
+struct Relief {
+    was_full: bool,
+    /// The time of [`clock::now`] until which stalled connections are closed although the budget is not full.
+    follow_up_until: Duration,
+}
+
+impl Relief {
+    fn check(&mut self, usage: Usage, now: Duration) -> Option<Closable> {
+        let was_full = std::mem::take(&mut self.was_full);
+        match usage {
+            Usage::Full if was_full => {
+                self.follow_up_until = now.saturating_add(FOLLOW_UP);
+                Some(Closable::LargeOrStalled)
+            }
+            // Data that is being sent may be gone by the next check.
+            Usage::Full => {
+                self.was_full = true;
+                None
+            }
+            Usage::Tight if now < self.follow_up_until => Some(Closable::Stalled),
+            Usage::Tight | Usage::Normal => {
+                self.follow_up_until = Duration::ZERO;
+                None
+            }
+        }
+    }
+}
 
 /// Monitors slow subscribers and the buffer budget until the node stops.
 pub(crate) async fn relieve(resources: Arc<Resources>) {
     let mut tick = ticks::every(POLL_INTERVAL);
-    let mut was_full = false;
+    let mut relief = Relief::default();
     loop {
         tick.tick().await;
         let pressure = &resources.pressure;
         pressure.look();
         count::buffers(pressure.budget.used());
-        let is_full = pressure.budget.is_full();
-        // Require two consecutive checks: data that is being sent may be gone by the second.
-        if is_full && was_full {
-            close_largest(&resources);
+        if let Some(closable) = relief.check(Usage::of(&pressure.budget), clock::now()) {
+            close_largest(&resources, closable);
         }
-        was_full = is_full && !was_full;
     }
 }
 
-/// Closes connections until they cover the excess: first those with the largest buffers, and then the small
-/// ones that have stalled for the longest time.
-fn close_largest(resources: &Resources) {
+/// Closes connections until they cover the excess: first those with the largest buffers, and then those
+/// that have stalled for the longest time.
+fn close_largest(resources: &Resources, closable: Closable) {
     let Some(local) = resources.cluster.dispatch.incarnation() else {
         return;
     };
@@ -52,7 +109,9 @@ fn close_largest(resources: &Resources) {
     for (_, mailbox) in local.registry.mailboxes() {
         let held_bytes = mailbox.held_bytes();
         let cost_bytes = held_bytes.saturating_add(cost(mailbox.unsent().messages, 0));
-        if held_bytes >= ACTIVE_HELD_BYTES_MIN {
+        // A connection that is already closing will free its part of the excess.
+        let may_be_active = closable == Closable::LargeOrStalled || mailbox.is_closing();
+        if may_be_active && held_bytes >= ACTIVE_HELD_BYTES_MIN {
             large.push((cost_bytes, mailbox));
         } else if cost_bytes >= LARGE_BYTES
             && let Some(since) = mailbox.progress.stalled_since()
@@ -64,9 +123,10 @@ fn close_largest(resources: &Resources) {
     let stall_min = if resources.overload.is_memory_low() {
         STUCK_AFTER
     } else {
-        STALLED_AFTER
+        STALL_MIN
     };
     chosen.extend(most_silent(stalled, excess, stall_min));
+    chosen.retain(|mailbox| !mailbox.is_closing());
     if chosen.is_empty() {
         return;
     }
@@ -152,6 +212,38 @@ fn largest<C>(mut candidates: Vec<(usize, C)>, mut excess: usize) -> (Vec<C>, us
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns the state just after a check has closed connections at a full budget, at time zero.
+    fn after_a_full_budget() -> Relief {
+        let mut relief = Relief::default();
+        assert_eq!(relief.check(Usage::Full, Duration::ZERO), None);
+        let second = relief.check(Usage::Full, Duration::ZERO);
+        assert_eq!(second, Some(Closable::LargeOrStalled));
+        relief
+    }
+
+    #[test]
+    fn a_budget_that_is_full_at_single_checks_closes_nothing() {
+        let mut relief = Relief::default();
+        for usage in [Usage::Full, Usage::Tight, Usage::Full, Usage::Tight] {
+            assert_eq!(relief.check(usage, Duration::ZERO), None);
+        }
+    }
+
+    #[test]
+    fn a_stall_that_started_at_a_full_budget_is_still_judged() {
+        let mut relief = after_a_full_budget();
+        let judged = relief.check(Usage::Tight, STALL_MIN);
+        assert_eq!(judged, Some(Closable::Stalled));
+        assert_eq!(relief.check(Usage::Tight, FOLLOW_UP), None);
+    }
+
+    #[test]
+    fn closing_ends_once_the_budget_has_room() {
+        let mut relief = after_a_full_budget();
+        assert_eq!(relief.check(Usage::Normal, POLL_INTERVAL), None);
+        assert_eq!(relief.check(Usage::Tight, STALL_MIN), None);
+    }
 
     #[test]
     fn one_check_closes_as_many_connections_as_cover_the_excess() {
