@@ -6,6 +6,7 @@ mod broadcasts;
 mod busy_clients;
 mod cgroup;
 mod charges;
+mod exempt_input;
 mod fan_out;
 mod in_flight;
 mod limits;

@@ -163,6 +163,7 @@ impl Connection {
         let topic_alias_max = broker.config.mqtt.topic_alias_maximum;
         let arrived = Instant::now();
         (wire.last_packet, wire.last_bytes) = (arrived, arrived);
+        wire.is_accepted = true;
         let retained = match session_store {
             SessionStore::Hosted(_) => RetainedReads::hosted(),
             SessionStore::Transient(_) => RetainedReads::default(),

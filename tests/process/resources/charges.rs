@@ -275,28 +275,6 @@ async fn many_wildcard_filters_are_searched_in_turns_after_their_suback() {
 }
 
 #[tokio::test]
-async fn long_topics_of_topic_aliases_count_as_buffers() {
-    let node = Measured::start("long_topics_of_topic_aliases_count_as_buffers").await;
-    let mut client = node.connect(&ConnectOptions::transient("hub", V5)).await;
-    for alias in 1..=16 {
-        let topic = format!("{alias:x<65000}");
-        let mut publish = message(&topic, Qos::AtLeastOnce, alias, Bytes::new());
-        publish.topic_alias = std::num::NonZeroU16::new(alias);
-        client.send(&Packet::Publish(publish)).await;
-        assert!(matches!(client.recv().await, Some(Packet::Puback(_))));
-    }
-    wait_until("the topics count", READY_WITHIN, async || {
-        node.buffers_bytes().await > 1e6
-    })
-    .await;
-    client.disconnect().await;
-    wait_until("the buffers are free", READY_WITHIN, async || {
-        node.buffers_bytes().await < 1e5
-    })
-    .await;
-}
-
-#[tokio::test]
 async fn small_subscribes_of_many_clients_do_not_pass_the_memory_limit_together() {
     let node =
         Measured::start("small_subscribes_of_many_clients_do_not_pass_the_memory_limit_together")

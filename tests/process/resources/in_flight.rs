@@ -109,7 +109,7 @@ async fn transient_subscribers_that_do_not_acknowledge_are_closed_when_memory_is
 }
 
 /// Reloads the node with a `memory_high` that it has far exceeded, or with one that it is far below.
-async fn set_shortage(cluster: &mut Cluster, is_short: bool) {
+pub(super) async fn set_shortage(cluster: &mut Cluster, is_short: bool) {
     let (old, new) = match is_short {
         true => ("\"256MiB\"", "\"1MiB\""),
         false => ("\"1MiB\"", "\"256MiB\""),

@@ -1,24 +1,19 @@
 //! Many connections that each hold a little cannot keep the budget for buffers full.
 
-use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Qos};
-use testkit::ports::Port;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until, wire};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::timeout;
 
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::scene::options;
-use crate::transports::{listener, tls};
 
 const LIMITS: &str = "buffers_max_bytes = \"4MiB\"";
-const BUFFERS_MAX_BYTES: f64 = 4.0 * 1024.0 * 1024.0;
 /// With about 12 KB of the budget each, these clients exceed the limit.
 const STUCK_CLIENTS: u32 = 450;
 const IN_TIME: Duration = Duration::from_secs(40);
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 const VERSION: ProtocolVersion = ProtocolVersion::V5;
 
 async fn start(name: &'static str) -> Cluster {
@@ -30,7 +25,7 @@ async fn start(name: &'static str) -> Cluster {
     Cluster::start(name, single).await
 }
 
-async fn connect(cluster: &Cluster, client_id: &str) -> Bulk {
+pub(super) async fn connect(cluster: &Cluster, client_id: &str) -> Bulk {
     Bulk::connect(
         cluster.mqtt(1),
         &ConnectOptions::transient(client_id, VERSION),
@@ -42,71 +37,41 @@ fn payloads(count: usize, bytes: usize) -> impl Iterator<Item = Bytes> {
     std::iter::repeat_n(Bytes::from(vec![b'x'; bytes]), count)
 }
 
-/// Connects clients that send the first 9,000 bytes of a packet of 15 KB.
-async fn start_uploads(cluster: &Cluster) -> Vec<Bulk> {
-    let publish = message("t", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 15_000]));
-    let packet = wire::encode(&Packet::Publish(publish), VERSION);
-    let mut stuck = Vec::new();
-    for number in 0..STUCK_CLIENTS {
-        stuck.push(connect(cluster, &format!("stuck-{number}")).await);
-    }
-    for client in &mut stuck {
-        assert!(client.write(&packet[..9_000]).await);
-    }
-    stuck
-}
-
-async fn assert_recovers(cluster: &Cluster) {
-    assert_recovers_below(cluster, BUFFERS_MAX_BYTES).await;
-}
-
-/// Checks that the node closes enough of the stuck clients to accept a large message at the first attempt.
-async fn assert_recovers_below(cluster: &Cluster, buffers_max_bytes: f64) {
-    let closed = async || {
-        let name = "holdfast_connections_closed_total";
-        cluster.metric(1, name, ("reason", "overload")).await
-    };
-    wait_until("stuck clients are closed", IN_TIME, async || {
-        let samples = cluster.metrics(1).await;
-        let used = samples
-            .iter()
-            .find(|it| it.name == "holdfast_buffers_bytes");
-        closed().await > 0.0 && used.is_some_and(|it| it.value < buffers_max_bytes * 0.8)
-    })
-    .await;
-    let mut publisher = connect(cluster, "large").await;
-    assert!(publisher.is_acknowledged(100_000).await);
-    assert!(closed().await < f64::from(STUCK_CLIENTS));
-}
-
-/// Like [`assert_recovers`], while each of the `clients` keeps sending these `bytes`.
-async fn assert_recovers_while_sending(cluster: &Cluster, clients: &mut [Bulk], bytes: &[u8]) {
-    let trickle = async {
-        loop {
-            for client in &mut *clients {
-                client.write(bytes).await;
-            }
-            let_pass(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::select! {
-        () = assert_recovers(cluster) => {}
-        () = trickle => {}
-    }
-}
-
-#[tokio::test]
-async fn subscribers_with_short_queues_are_closed_if_they_fill_the_budget() {
-    let cluster = start("subscribers_with_short_queues_are_closed_if_they_fill_the_budget").await;
+/// Connects subscribers to `all` that take one message, and never acknowledge that message.
+async fn subscribe_and_stop(cluster: &Cluster, clients: u32) -> Vec<Bulk> {
     let filters = ["all".to_owned()];
     let mut stuck = Vec::new();
-    for number in 0..STUCK_CLIENTS {
+    for number in 0..clients {
         let options =
             ConnectOptions::transient(format!("stuck-{number}"), VERSION).receive_maximum(1);
         let mut subscriber = Bulk::connect(cluster.mqtt(1), &options).await;
         subscriber.subscribe(&filters, Qos::AtLeastOnce).await;
         stuck.push(subscriber);
     }
+    stuck
+}
+
+/// Checks that the node closes some of the stuck clients, and then accepts a large message.
+async fn assert_recovers(cluster: &Cluster) {
+    let are_closed = async || closed(cluster).await > 0.0;
+    wait_until("stuck clients are closed", IN_TIME, are_closed).await;
+    // Until the remaining ones count as stalled too, the node would close the large publisher instead.
+    let_pass(STALLED_AFTER).await;
+    let mut publisher = connect(cluster, "large").await;
+    assert!(publisher.is_acknowledged(100_000).await);
+    assert!(closed(cluster).await < f64::from(STUCK_CLIENTS));
+}
+
+pub(super) async fn closed(cluster: &Cluster) -> f64 {
+    let name = "holdfast_connections_closed_total";
+    cluster.metric(1, name, ("reason", "overload")).await
+}
+
+#[tokio::test]
+async fn subscribers_with_short_queues_are_closed_if_they_fill_the_budget() {
+    let cluster = start("subscribers_with_short_queues_are_closed_if_they_fill_the_budget").await;
+    let filters = ["all".to_owned()];
+    let _stuck = subscribe_and_stop(&cluster, STUCK_CLIENTS).await;
     let mut healthy = connect(&cluster, "healthy").await;
     healthy.subscribe(&filters, Qos::AtLeastOnce).await;
     let mut publisher = connect(&cluster, "publisher").await;
@@ -123,53 +88,20 @@ async fn subscribers_with_short_queues_are_closed_if_they_fill_the_budget() {
 }
 
 #[tokio::test]
-async fn short_unfinished_packets_are_closed_if_they_fill_the_budget() {
-    let cluster = start("short_unfinished_packets_are_closed_if_they_fill_the_budget").await;
-    let _stuck = start_uploads(&cluster).await;
-    assert_recovers(&cluster).await;
-}
-
-#[tokio::test]
-async fn stalls_that_start_at_different_times_do_not_leave_the_budget_nearly_full() {
-    /// Each of these holds 12 KiB of the budget, and together they exceed it by 2%.
-    const CLIENTS: usize = 348;
-    const EARLY_CLIENTS: usize = 15;
-    let name = "stalls_that_start_at_different_times_do_not_leave_the_budget_nearly_full";
+async fn a_large_message_gets_room_in_a_budget_that_stalled_subscribers_nearly_fill() {
+    /// Each of these holds 12 KiB of the budget, which leaves less than the large message needs.
+    const CLIENTS: u32 = 320;
+    let name = "a_large_message_gets_room_in_a_budget_that_stalled_subscribers_nearly_fill";
     let cluster = start(name).await;
-    let mut stuck = Vec::new();
-    for number in 0..CLIENTS {
-        stuck.push(connect(&cluster, &format!("stuck-{number}")).await);
-    }
-    let mut publish = message(&"t".repeat(9_000), Qos::AtMostOnce, 0, Bytes::new());
-    publish.topic_alias = Some(NonZeroU16::MIN);
-    let publish = Packet::Publish(publish);
-    for (number, client) in stuck.iter_mut().enumerate() {
-        if number == EARLY_CLIENTS {
-            let_pass(Duration::from_secs(2)).await;
-        }
-        client.send(&publish).await;
-    }
-    assert_recovers(&cluster).await;
-}
+    let _stuck = subscribe_and_stop(&cluster, CLIENTS).await;
+    let mut publisher = connect(&cluster, "publisher").await;
+    let published = publisher.publish("all", 1, payloads(10, 1_000)).await;
+    assert_eq!(published.acknowledged, 10);
+    let_pass(STALLED_AFTER).await;
+    assert!(closed(&cluster).await < 1.0);
 
-#[tokio::test]
-async fn active_clients_with_long_aliases_are_closed_if_they_fill_the_budget() {
-    let cluster =
-        start("active_clients_with_long_aliases_are_closed_if_they_fill_the_budget").await;
-    let mut clients = Vec::new();
-    for number in 0..STUCK_CLIENTS {
-        let mut client = connect(&cluster, &format!("device-{number}")).await;
-        let mut publish = message(&"t".repeat(9_000), Qos::AtMostOnce, 0, Bytes::new());
-        publish.topic_alias = Some(NonZeroU16::MIN);
-        client.send(&Packet::Publish(publish)).await;
-        clients.push(client);
-    }
-    assert_recovers_while_sending(
-        &cluster,
-        &mut clients,
-        &wire::encode(&Packet::Pingreq, VERSION),
-    )
-    .await;
+    assert!(publisher.is_acknowledged(900_000).await);
+    assert!(closed(&cluster).await > 0.0);
 }
 
 #[tokio::test]
@@ -196,74 +128,6 @@ async fn paused_publishers_leave_room_in_the_budget() {
 }
 
 #[tokio::test]
-async fn a_decrypted_record_counts_only_once_while_its_publisher_is_paused() {
-    /// The budget has room for one record of each client, but not for two.
-    const CLIENTS: usize = 220;
-    let name = "a_decrypted_record_counts_only_once_while_its_publisher_is_paused";
-    let directory = tempfile::tempdir().unwrap();
-    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
-    let single = ClusterOptions {
-        nodes: 1,
-        listeners: listener("mqtts", &port, &files.server()),
-        limits: "buffers_max_bytes = \"4MiB\"\npublish_rate = 1",
-        ..options()
-    };
-    let cluster = Cluster::start(name, single).await;
-    let connector = tls::connector(&files.authority, None, &tls::BOTH);
-    let publish = message("t", Qos::AtLeastOnce, 1, Bytes::from(vec![b'x'; 150]));
-    let batch = wire::encode(&Packet::Publish(publish), VERSION).repeat(75);
-    let mut paused = Vec::new();
-    for number in 0..CLIENTS {
-        let mut stream = tls::connected(&port, &connector, &format!("paused-{number}")).await;
-        stream.write_all(&batch).await.unwrap();
-        paused.push(stream);
-    }
-    for stream in &mut paused {
-        // These bytes include the third PUBACK, which the rate limit delays by two seconds.
-        let mut responses = [0; 15];
-        let read = timeout(IN_TIME, stream.read_exact(&mut responses)).await;
-        read.expect("the client is acknowledged in time").unwrap();
-    }
-    let closed = "holdfast_connections_closed_total";
-    let closed = cluster.metric(1, closed, ("reason", "overload")).await;
-    assert!(closed < 1.0, "{closed}");
-}
-
-#[tokio::test]
-async fn a_trickle_of_bytes_does_not_protect_an_unfinished_packet() {
-    let cluster = start("a_trickle_of_bytes_does_not_protect_an_unfinished_packet").await;
-    let mut stuck = start_uploads(&cluster).await;
-    assert_recovers_while_sending(&cluster, &mut stuck, b"x").await;
-}
-
-#[tokio::test]
-async fn a_publisher_that_waits_for_its_rate_limit_is_not_taken_for_stalled() {
-    /// At the rate below, these messages wait for longer than a stalled client may.
-    const MESSAGES: usize = 100;
-    let name = "a_publisher_that_waits_for_its_rate_limit_is_not_taken_for_stalled";
-    let single = ClusterOptions {
-        nodes: 1,
-        limits: "buffers_max_bytes = \"4MiB\"\npublish_rate = 10",
-        ..options()
-    };
-    let cluster = Cluster::start(name, single).await;
-    let mut subscriber = connect(&cluster, "subscriber").await;
-    subscriber
-        .subscribe(&["all".to_owned()], Qos::AtMostOnce)
-        .await;
-    let mut publisher = connect(&cluster, "publisher").await;
-    let publish = message("all", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 150]));
-    let packet = wire::encode(&Packet::Publish(publish), VERSION);
-    assert!(publisher.write(&packet.repeat(MESSAGES)).await);
-
-    let _stuck = start_uploads(&cluster).await;
-    assert_recovers(&cluster).await;
-    for _ in 0..MESSAGES {
-        assert!(subscriber.take().await.is_some());
-    }
-}
-
-#[tokio::test]
 async fn subscribers_with_one_message_each_are_closed_if_they_fill_the_budget() {
     let name = "subscribers_with_one_message_each_are_closed_if_they_fill_the_budget";
     let single = ClusterOptions {
@@ -286,32 +150,6 @@ async fn subscribers_with_one_message_each_are_closed_if_they_fill_the_budget() 
         // The first message fills the window, and the second one waits.
         let published = publisher.publish(name, 1, payloads(2, 3_000)).await;
         assert_eq!(published.acknowledged, 2);
-    }
-    assert_recovers_below(&cluster, 1024.0 * 1024.0).await;
-}
-
-#[tokio::test]
-async fn unfinished_tls_records_count_toward_the_budget() {
-    let name = "unfinished_tls_records_count_toward_the_budget";
-    let directory = tempfile::tempdir().unwrap();
-    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
-    let single = ClusterOptions {
-        nodes: 1,
-        listeners: listener("mqtts", &port, &files.server()),
-        limits: LIMITS,
-        ..options()
-    };
-    let cluster = Cluster::start(name, single).await;
-    let connector = tls::connector(&files.authority, None, &tls::BOTH);
-    let mut stuck = Vec::new();
-    for number in 0..STUCK_CLIENTS {
-        let client_id = format!("stuck-{number}");
-        let (mut socket, _) = tls::connected(&port, &connector, &client_id)
-            .await
-            .into_inner();
-        let record = tls::unfinished_record(12_000);
-        socket.write_all(&record).await.unwrap();
-        stuck.push(socket);
     }
     assert_recovers(&cluster).await;
 }

@@ -253,6 +253,11 @@ fn connection(
     let facts = local.registry.facts(id)?;
     let mailbox = local.registry.mailbox(id)?;
     let (bytes_received, bytes_sent) = mailbox.traffic.bytes();
+    let exempt_bytes = mailbox
+        .progress
+        .exempt_input()
+        .map_or(0, |(_, bytes)| bytes);
+    let held_bytes = mailbox.held_bytes().saturating_add(exempt_bytes);
     let subscriptions = if with_subscriptions {
         let subscriptions = local.registry.subscriptions(id);
         subscriptions
@@ -272,7 +277,7 @@ fn connection(
         user: facts.user.unwrap_or_default(),
         bytes_received,
         bytes_sent,
-        held_bytes: u64::try_from(mailbox.held_bytes()).unwrap_or(u64::MAX),
+        held_bytes: u64::try_from(held_bytes).unwrap_or(u64::MAX),
         subscriptions,
         losses: Some(losses::of_client(facts.client_id.as_str())),
     })

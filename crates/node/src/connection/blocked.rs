@@ -8,14 +8,12 @@ use crate::connection::intake::{self, Blocked, RetainedPublishes, State, Subscri
 use crate::connection::order::EarlierMessages;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::session_store::SessionStore;
-use crate::connection::wire::READ_BYTES_MAX;
+use crate::connection::wire::{INPUT_BYTES_FULL_MAX, READ_BYTES_MAX};
 use crate::delivery::connect_order::Ticket;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::Destination;
 use crate::metrics::count;
 
-/// Bytes of a packet that a connection may read even when the buffer budget is exhausted.
-const INPUT_BYTES_FULL_MAX: usize = 16 * 1024;
 /// Bytes read ahead while a packet waits for the lease or a SUBSCRIBE.
 const INPUT_BYTES_UNPROCESSED_MAX: usize = 64 * 1024;
 /// The first read of a connection whose next packet waits or may have to. Thousands of connections can

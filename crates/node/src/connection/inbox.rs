@@ -227,7 +227,10 @@ impl Connection {
         stalls.output.update(!self.wire.output.is_empty(), self.now);
         let has_counted_aliases = self.wire.alias_bytes > UNCOUNTED_MAX;
         stalls.aliases.update(has_counted_aliases, self.now);
-        self.mailbox.progress.set_stalled_since(stalls.since());
+        let progress = &self.mailbox.progress;
+        progress.set_stalled_since(stalls.outgoing_since());
+        let incoming_since = stalls.incoming_since().unwrap_or(self.now);
+        progress.set_exempt_input(incoming_since, self.wire.share.exempt());
     }
 
     /// Processes mail that arrived `after` the request with that tag.

@@ -36,15 +36,19 @@ pub(super) struct ConnectionStalls {
     pub(super) queue: Stall,
     /// For space in the socket. Ends when the socket takes any bytes.
     pub(super) output: Stall,
-    /// For the release of Topic Aliases that count toward the budget. No packet ends this wait.
+    /// For the release of Topic Aliases for long topics. No packet ends this wait.
     pub(super) aliases: Stall,
 }
 
 impl ConnectionStalls {
-    /// Returns when the longest of the current waits started.
-    pub(super) fn since(&self) -> Option<Timestamp> {
-        let stalls = [self.input, self.queue, self.output, self.aliases];
-        stalls.into_iter().filter_map(|stall| stall.since).min()
+    /// Returns since when messages for the client have waited.
+    pub(super) fn outgoing_since(&self) -> Option<Timestamp> {
+        self.queue.since.into_iter().chain(self.output.since).min()
+    }
+
+    /// Returns since when memory that the client has filled has waited.
+    pub(super) fn incoming_since(&self) -> Option<Timestamp> {
+        self.input.since.into_iter().chain(self.aliases.since).min()
     }
 }
 
@@ -57,14 +61,15 @@ mod tests {
         let [first, second] = [1, 2].map(Timestamp::from_millis);
         let mut stalls = ConnectionStalls::default();
         stalls.queue.update(true, first);
-        stalls.input.update(true, first);
-        stalls.input.end();
+        stalls.output.update(true, first);
+        stalls.output.end();
         stalls.queue.update(true, second);
-        stalls.input.update(true, second);
-        assert_eq!(stalls.since(), Some(first));
+        stalls.output.update(true, second);
+        assert_eq!(stalls.outgoing_since(), Some(first));
+        assert_eq!(stalls.incoming_since(), None);
         stalls.queue.update(false, second);
-        assert_eq!(stalls.since(), Some(second));
-        stalls.input.end();
-        assert_eq!(stalls.since(), None);
+        assert_eq!(stalls.outgoing_since(), Some(second));
+        stalls.output.end();
+        assert_eq!(stalls.outgoing_since(), None);
     }
 }

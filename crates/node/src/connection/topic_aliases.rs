@@ -7,7 +7,7 @@ use codec::{TopicForm, TopicName};
 use lru::LruCache;
 
 /// Each connection keeps its own copy of a topic that has an alias. The broker defines no alias for
-/// a longer topic than this, and a client's alias for one counts toward the buffer budget.
+/// a longer topic than this, and a client's alias for one is charged to the memory of the node.
 const SHORT_TOPIC_BYTES_MAX: usize = 512;
 
 /// Aliases that the client has defined.
@@ -35,7 +35,7 @@ impl InboundAliases {
         }
     }
 
-    /// Returns the bytes that count toward the buffer budget.
+    /// Returns the bytes of the long topics.
     pub(super) fn charged_bytes(&self) -> usize {
         self.charged_bytes
     }

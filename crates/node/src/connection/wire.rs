@@ -26,6 +26,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of bytes per read call.
 pub(super) const READ_BYTES_MAX: usize = 64 * 1024;
 
+/// Bytes of a packet that a connection may read even when the buffer budget is exhausted.
+pub(super) const INPUT_BYTES_FULL_MAX: usize = 16 * 1024;
+
 /// Bytes of a CONNECT that may be read even when the node's buffer budget is exhausted.
 const CONNECT_BYTES_FULL_MAX: usize = 4 * 1024;
 
@@ -92,7 +95,7 @@ pub(super) struct Wire {
     pub(super) input: BytesMut,
     /// Bytes that TLS has read, but not yet passed on.
     pub(super) tls_input: TlsInput,
-    /// The unprocessed input at the last call of [`Self::input_growth`].
+    /// The unprocessed input and the aliases at the last call of [`Self::input_growth`].
     checked_input_bytes: usize,
     /// Bytes waiting to be written.
     pub(super) output: Output,
@@ -108,8 +111,10 @@ pub(super) struct Wire {
     pub(super) last_packet: Instant,
     /// When bytes last arrived, even if they did not complete a packet.
     pub(super) last_bytes: Instant,
-    /// The bytes of the client's Topic Aliases that are charged with the buffers.
+    /// The bytes of the client's Topic Aliases for long topics.
     pub(super) alias_bytes: usize,
+    /// Whether the client's CONNECT has been accepted. Until then, no input is exempt from the budget.
+    pub(super) is_accepted: bool,
     /// The buffers' share of the node's buffer budget.
     pub(super) share: Share,
 }
@@ -132,17 +137,26 @@ impl Wire {
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
             alias_bytes: 0,
+            is_accepted: false,
             share: Share::new(budget),
         }
     }
 
-    /// Charges the buffers to the budget, and returns their total size. That includes shared
+    /// Charges the buffers to the budget, and returns their size without exempt input. That includes shared
     /// content, which is charged only once.
     pub(super) fn count(&mut self) -> usize {
-        let received = self.input_bytes().saturating_add(self.alias_bytes);
+        let input_bytes = self.input_bytes();
+        let is_short = self.is_accepted && self.input.len() < INPUT_BYTES_FULL_MAX;
+        let (counted, exempt) = if is_short {
+            (0, input_bytes)
+        } else {
+            (input_bytes, 0)
+        };
         self.share
-            .set(received.saturating_add(self.output.own_bytes()));
-        received.saturating_add(self.output.len())
+            .set(counted.saturating_add(self.output.own_bytes()));
+        self.share
+            .set_exempt(exempt.saturating_add(self.alias_bytes));
+        counted.saturating_add(self.output.len())
     }
 
     /// Returns the memory of the unprocessed input.
@@ -150,10 +164,10 @@ impl Wire {
         self.input.len().saturating_add(self.tls_input.bytes())
     }
 
-    /// Returns the bytes by which the unprocessed input has grown since the last call, or 0 while that input
-    /// is too short to be counted.
+    /// Returns the bytes by which the unprocessed input and the aliases have grown since the last call, or 0
+    /// while they are too short to be counted.
     pub(super) fn input_growth(&mut self) -> usize {
-        let bytes = self.input_bytes();
+        let bytes = self.input_bytes().saturating_add(self.alias_bytes);
         let before = std::mem::replace(&mut self.checked_input_bytes, bytes);
         if bytes <= UNCOUNTED_MAX {
             return 0;
@@ -282,10 +296,11 @@ impl Wire {
     /// Closes the socket after `shutdown`, once the client has closed its side, a timeout expires, or the
     /// buffer budget has no room for the input that TLS holds meanwhile.
     pub(super) async fn close(mut self) {
+        self.share.set(0);
         let has_no_memory = || {
             let bytes = self.tls_input.bytes();
-            self.share.set(bytes);
-            bytes > UNCOUNTED_MAX && self.share.budget().is_full()
+            self.share.set_exempt(bytes);
+            bytes > UNCOUNTED_MAX && self.share.budget().is_full_with_exempt()
         };
         unless(pin!(discard(&mut self.reader)), has_no_memory).await;
     }

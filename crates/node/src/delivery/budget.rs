@@ -7,6 +7,10 @@
 //! Near the limit, buffers shrink and publishers wait for lagging subscribers. At the limit, QoS 0
 //! messages for those subscribers are dropped and the connections that use the most memory are
 //! closed (`resources/slow_subscribers.rs`).
+//!
+//! Input that a client may send even at the limit is *exempt*: the start of a packet, a TLS record, and Topic
+//! Aliases. Nothing that the budget does would reduce such input, so it has a total of its own, which
+//! matters only when the node is short of memory.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -35,6 +39,7 @@ const CONCURRENT_TURNS_MAX: usize = 32;
 pub(crate) struct BufferBudget {
     max: AtomicUsize,
     used: AtomicUsize,
+    exempt: AtomicUsize,
     /// The content that connections are writing, each under two keys.
     contents: Mutex<HashMap<ContentKey, Weak<SharedContent>>>,
     /// Shared by the fan-out queue and the connections that write a slice of shared content.
@@ -47,6 +52,7 @@ impl BufferBudget {
         Arc::new(Self {
             max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
+            exempt: AtomicUsize::new(0),
             contents: Mutex::default(),
             turns: TurnQueue::new(CONCURRENT_TURNS_MAX),
         })
@@ -65,6 +71,16 @@ impl BufferBudget {
     /// Returns the number of bytes in use.
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes of exempt input.
+    pub(crate) fn exempt(&self) -> usize {
+        self.exempt.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the budget would be full if it also counted exempt input.
+    pub(crate) fn is_full_with_exempt(&self) -> bool {
+        self.used().saturating_add(self.exempt()) >= self.max()
     }
 
     /// Returns whether at least 75% of the budget is in use.
@@ -219,6 +235,7 @@ impl Drop for Kept {
 pub(crate) struct Share {
     budget: Arc<BufferBudget>,
     counted: usize,
+    exempt: usize,
 }
 
 impl Share {
@@ -227,6 +244,7 @@ impl Share {
         Self {
             budget: Arc::clone(budget),
             counted: 0,
+            exempt: 0,
         }
     }
 
@@ -235,30 +253,46 @@ impl Share {
         &self.budget
     }
 
-    /// Sets the current usage. Small changes do not touch the shared counter.
+    /// Sets the bytes that count toward the limit.
     pub(crate) fn set(&mut self, bytes: usize) {
-        let wanted = if bytes <= UNCOUNTED_MAX {
-            0
-        } else {
-            bytes.div_ceil(SHARE_STEP).saturating_mul(SHARE_STEP)
-        };
-        let is_spare = wanted > 0 && wanted.saturating_add(SHARE_STEP) == self.counted;
-        if wanted == self.counted || is_spare {
-            return;
-        }
-        if wanted > self.counted {
-            self.budget.add(wanted.saturating_sub(self.counted));
-        } else {
-            self.budget.give_back(self.counted.saturating_sub(wanted));
-        }
-        self.counted = wanted;
+        recount(&self.budget.used, &mut self.counted, bytes);
+    }
+
+    /// Sets the bytes of exempt input.
+    pub(crate) fn set_exempt(&mut self, bytes: usize) {
+        recount(&self.budget.exempt, &mut self.exempt, bytes);
+    }
+
+    /// Returns what this share adds to the total of exempt input.
+    pub(crate) fn exempt(&self) -> usize {
+        self.exempt
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.budget.give_back(self.counted);
+        self.set(0);
+        self.set_exempt(0);
     }
+}
+
+/// Changes the part of `total` that is `counted` for one connection. Small changes leave both as they are.
+fn recount(total: &AtomicUsize, counted: &mut usize, bytes: usize) {
+    let wanted = if bytes <= UNCOUNTED_MAX {
+        0
+    } else {
+        bytes.div_ceil(SHARE_STEP).saturating_mul(SHARE_STEP)
+    };
+    let is_spare = wanted > 0 && wanted.saturating_add(SHARE_STEP) == *counted;
+    if wanted == *counted || is_spare {
+        return;
+    }
+    if wanted > *counted {
+        total.fetch_add(wanted.saturating_sub(*counted), Ordering::Relaxed);
+    } else {
+        total.fetch_sub(counted.saturating_sub(wanted), Ordering::Relaxed);
+    }
+    *counted = wanted;
 }
 
 /// Returns the budget cost of a connection's queued messages. Large content is counted separately,
@@ -273,6 +307,18 @@ pub(crate) fn cost(messages: usize, bytes: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exempt_input_does_not_fill_the_budget() {
+        let budget = BufferBudget::new(4 * SHARE_STEP);
+        let mut share = Share::new(&budget);
+        share.set(2 * SHARE_STEP);
+        assert!(!budget.is_full_with_exempt());
+        share.set_exempt(2 * SHARE_STEP);
+        assert!(budget.is_full_with_exempt() && !budget.is_tight());
+        drop(share);
+        assert_eq!((budget.used(), budget.exempt()), (0, 0));
+    }
 
     #[test]
     fn content_counts_once_until_its_last_reference_is_dropped() {

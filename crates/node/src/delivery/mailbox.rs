@@ -385,7 +385,7 @@ impl Mailbox {
         queue.waits().plus(queue.held_values)
     }
 
-    /// Returns the bytes queued and buffered for this connection.
+    /// Returns the bytes queued and buffered for this connection, without its exempt input.
     pub(crate) fn held_bytes(&self) -> usize {
         self.unsent()
             .bytes

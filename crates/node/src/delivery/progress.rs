@@ -1,8 +1,8 @@
 //! What a connection waits for, so that the node notices when that never happens.
 
 use std::num::NonZeroU64;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use codec::Timestamp;
 
@@ -14,8 +14,11 @@ pub(crate) type Mark = NonZeroU64;
 pub(crate) struct Progress {
     publishing: AtomicU64,
     receiving: AtomicU64,
-    /// In milliseconds; 0 if the connection holds no memory that waits.
+    /// In milliseconds; 0 if no message waits for the client.
     stalled_since: AtomicU64,
+    /// In milliseconds.
+    exempt_since: AtomicU64,
+    exempt_bytes: AtomicUsize,
 }
 
 impl Progress {
@@ -27,7 +30,7 @@ impl Progress {
             .store(receiving.map_or(0, Mark::get), Relaxed);
     }
 
-    /// Records since when the connection has held memory without progress.
+    /// Records since when messages for the client have waited without progress.
     pub(crate) fn set_stalled_since(&self, since: Option<Timestamp>) {
         let since_ms = since.map_or(0, Timestamp::as_millis);
         self.stalled_since.store(since_ms, Relaxed);
@@ -38,6 +41,19 @@ impl Progress {
             0 => None,
             since_ms => Some(Timestamp::from_millis(since_ms)),
         }
+    }
+
+    /// Records the input that is exempt from the buffer budget, and since when that input has waited.
+    pub(crate) fn set_exempt_input(&self, since: Timestamp, bytes: usize) {
+        self.exempt_since.store(since.as_millis(), Relaxed);
+        self.exempt_bytes.store(bytes, Relaxed);
+    }
+
+    /// Returns since when exempt input has waited, and its bytes. Returns `None` if there is too little to count.
+    pub(crate) fn exempt_input(&self) -> Option<(Timestamp, usize)> {
+        let since = Timestamp::from_millis(self.exempt_since.load(Relaxed));
+        let bytes = self.exempt_bytes.load(Relaxed);
+        (bytes > 0).then_some((since, bytes))
     }
 
     /// Returns a mark while the client's packets wait for the cluster, and not for a client or a limit.

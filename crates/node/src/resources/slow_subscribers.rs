@@ -9,7 +9,7 @@ use raft_store::CloseReason;
 
 use crate::base::{clock, ticks};
 use crate::delivery::backlog::STUCK_AFTER;
-use crate::delivery::budget::{BufferBudget, LARGE_BYTES, cost};
+use crate::delivery::budget::{LARGE_BYTES, cost};
 use crate::delivery::mailbox::Mail;
 use crate::metrics::count;
 use crate::resources::Resources;
@@ -19,88 +19,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection that holds less than this is closed only if it has stalled, because a burst of messages puts
 /// that much into the buffers of healthy subscribers.
 const ACTIVE_HELD_BYTES_MIN: usize = 16 * 1024;
-/// Unless memory is low, such a connection gets this long for a packet, so that a slow link or a slow
+/// Unless memory is low, such a connection gets this long to take a message, so that a slow link or a slow
 /// handler is not taken for a stall.
-const STALL_MIN: Duration = Duration::from_secs(5);
-/// For this long after the budget was full, stalled connections are still closed. Stalls start at different
-/// times, so closing only the first ones can leave the budget just below its limit.
-const FOLLOW_UP: Duration = STALL_MIN.saturating_add(Duration::from_secs(1));
-
-/// Which connections a check may close.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Closable {
-    LargeOrStalled,
-    Stalled,
-}
-
-/// How much of the budget is in use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Usage {
-    Normal,
-    Tight,
-    Full,
-}
-
-impl Usage {
-    fn of(budget: &BufferBudget) -> Self {
-        if budget.is_full() {
-            Self::Full
-        } else if budget.is_tight() {
-            Self::Tight
-        } else {
-            Self::Normal
-        }
-    }
-}
-
-/// Decides at each check which connections may be closed.
-#[derive(Debug, Default)]
-struct Relief {
-    was_full: bool,
-    /// The time of [`clock::now`] until which stalled connections are closed although the budget is not full.
-    follow_up_until: Duration,
-}
-
-impl Relief {
-    fn check(&mut self, usage: Usage, now: Duration) -> Option<Closable> {
-        let was_full = std::mem::take(&mut self.was_full);
-        match usage {
-            Usage::Full if was_full => {
-                self.follow_up_until = now.saturating_add(FOLLOW_UP);
-                Some(Closable::LargeOrStalled)
-            }
-            // Data that is being sent may be gone by the next check.
-            Usage::Full => {
-                self.was_full = true;
-                None
-            }
-            Usage::Tight if now < self.follow_up_until => Some(Closable::Stalled),
-            Usage::Tight | Usage::Normal => {
-                self.follow_up_until = Duration::ZERO;
-                None
-            }
-        }
-    }
-}
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// Monitors slow subscribers and the buffer budget until the node stops.
 pub(crate) async fn relieve(resources: Arc<Resources>) {
     let mut tick = ticks::every(POLL_INTERVAL);
-    let mut relief = Relief::default();
+    let mut was_full = false;
     loop {
         tick.tick().await;
         let pressure = &resources.pressure;
         pressure.look();
         count::buffers(pressure.budget.used());
-        if let Some(closable) = relief.check(Usage::of(&pressure.budget), clock::now()) {
-            close_largest(&resources, closable);
+        let is_full = pressure.budget.is_full();
+        // Require two consecutive checks: data that is being sent may be gone by the second.
+        if is_full && was_full {
+            close_largest(&resources);
         }
+        was_full = is_full && !was_full;
     }
 }
 
-/// Closes connections until they cover the excess: first those with the largest buffers, and then those
-/// that have stalled for the longest time.
-fn close_largest(resources: &Resources, closable: Closable) {
+/// Closes the connections that [`choose`] selects.
+fn close_largest(resources: &Resources) {
     let Some(local) = resources.cluster.dispatch.incarnation() else {
         return;
     };
@@ -109,9 +51,7 @@ fn close_largest(resources: &Resources, closable: Closable) {
     for (_, mailbox) in local.registry.mailboxes() {
         let held_bytes = mailbox.held_bytes();
         let cost_bytes = held_bytes.saturating_add(cost(mailbox.unsent().messages, 0));
-        // A connection that is already closing will free its part of the excess.
-        let may_be_active = closable == Closable::LargeOrStalled || mailbox.is_closing();
-        if may_be_active && held_bytes >= ACTIVE_HELD_BYTES_MIN {
+        if held_bytes >= ACTIVE_HELD_BYTES_MIN {
             large.push((cost_bytes, mailbox));
         } else if cost_bytes >= LARGE_BYTES
             && let Some(since) = mailbox.progress.stalled_since()
@@ -119,14 +59,13 @@ fn close_largest(resources: &Resources, closable: Closable) {
             stalled.push((now.since(since), cost_bytes, mailbox));
         }
     }
-    let (mut chosen, excess) = largest(large, resources.pressure.budget.excess());
     let stall_min = if resources.overload.is_memory_low() {
         STUCK_AFTER
     } else {
-        STALL_MIN
+        STALLED_AFTER
     };
-    chosen.extend(most_silent(stalled, excess, stall_min));
-    chosen.retain(|mailbox| !mailbox.is_closing());
+    let excess = resources.pressure.budget.excess();
+    let chosen = choose(large, stalled, excess, stall_min);
     if chosen.is_empty() {
         return;
     }
@@ -140,19 +79,45 @@ fn close_largest(resources: &Resources, closable: Closable) {
     );
 }
 
-/// Closes transient subscribers while their unacknowledged messages exceed the limit for buffers. Call
-/// while memory is short.
-pub(crate) fn close_unacknowledging(resources: &Resources) {
-    let total = resources.pressure.unacknowledged.load(Ordering::Relaxed);
-    let excess = total.saturating_sub(resources.pressure.budget.max());
+/// Returns the connections to close in order to free `excess` bytes: the `large` ones, and then the `small`
+/// ones that have stalled for at least `stall_min`. If those small ones alone hold the excess, they have filled
+/// the budget, and the large ones are spared.
+fn choose<C>(
+    large: Vec<(usize, C)>,
+    mut small: Vec<(Duration, usize, C)>,
+    excess: usize,
+    stall_min: Duration,
+) -> Vec<C> {
+    small.retain(|(stall, ..)| *stall >= stall_min);
+    let stalled_bytes: usize = small.iter().map(|(_, bytes, _)| bytes).sum();
+    if stalled_bytes >= excess {
+        return most_silent(small, excess, stall_min);
+    }
+    let (mut chosen, excess) = largest(large, excess);
+    chosen.extend(most_silent(small, excess, stall_min));
+    chosen
+}
+
+/// Closes connections while the memory outside the budget exceeds the limit for buffers. That memory is the
+/// unacknowledged messages of transient subscribers, and exempt input. Call while memory is short.
+pub(crate) fn close_outside_budget(resources: &Resources) {
+    let pressure = &resources.pressure;
+    let unacknowledged = pressure.unacknowledged.load(Ordering::Relaxed);
+    let total = unacknowledged.saturating_add(pressure.budget.exempt());
+    let excess = total.saturating_sub(pressure.budget.max());
     let local = resources.cluster.dispatch.incarnation();
     let Some(local) = local.filter(|_| excess > 0) else {
         return;
     };
+    let now = clock::timestamp();
     let mut holders = Vec::new();
     for (_, mailbox) in local.registry.mailboxes() {
-        if let Some((since, bytes)) = mailbox.unacknowledged.held() {
-            holders.push((clock::timestamp().since(since), bytes, mailbox));
+        let held = [
+            mailbox.unacknowledged.held(),
+            mailbox.progress.exempt_input(),
+        ];
+        for (since, bytes) in held.into_iter().flatten() {
+            holders.push((now.since(since), bytes, Arc::clone(&mailbox)));
         }
     }
     let mut closed = 0_usize;
@@ -170,7 +135,7 @@ pub(crate) fn close_unacknowledging(resources: &Resources) {
     if closed > 0 {
         tracing::warn!(
             closed,
-            "memory is low; closing transient subscribers with many unacknowledged messages"
+            "memory is low; closing connections with many unacknowledged messages or with stalled input"
         );
     }
 }
@@ -213,36 +178,15 @@ fn largest<C>(mut candidates: Vec<(usize, C)>, mut excess: usize) -> (Vec<C>, us
 mod tests {
     use super::*;
 
-    /// Returns the state just after a check has closed connections at a full budget, at time zero.
-    fn after_a_full_budget() -> Relief {
-        let mut relief = Relief::default();
-        assert_eq!(relief.check(Usage::Full, Duration::ZERO), None);
-        let second = relief.check(Usage::Full, Duration::ZERO);
-        assert_eq!(second, Some(Closable::LargeOrStalled));
-        relief
-    }
-
     #[test]
-    fn a_budget_that_is_full_at_single_checks_closes_nothing() {
-        let mut relief = Relief::default();
-        for usage in [Usage::Full, Usage::Tight, Usage::Full, Usage::Tight] {
-            assert_eq!(relief.check(usage, Duration::ZERO), None);
-        }
-    }
-
-    #[test]
-    fn a_stall_that_started_at_a_full_budget_is_still_judged() {
-        let mut relief = after_a_full_budget();
-        let judged = relief.check(Usage::Tight, STALL_MIN);
-        assert_eq!(judged, Some(Closable::Stalled));
-        assert_eq!(relief.check(Usage::Tight, FOLLOW_UP), None);
-    }
-
-    #[test]
-    fn closing_ends_once_the_budget_has_room() {
-        let mut relief = after_a_full_budget();
-        assert_eq!(relief.check(Usage::Normal, POLL_INTERVAL), None);
-        assert_eq!(relief.check(Usage::Tight, STALL_MIN), None);
+    fn large_connections_are_spared_only_if_stalled_ones_hold_the_whole_excess() {
+        let chosen = |excess| {
+            let small = vec![(STALLED_AFTER, 10, "stalled"), (STUCK_AFTER, 10, "slow")];
+            choose(vec![(100, "large")], small, excess, STALLED_AFTER)
+        };
+        assert_eq!(chosen(10), ["stalled"]);
+        assert_eq!(chosen(11), ["large"]);
+        assert_eq!(chosen(200), ["large", "stalled"]);
     }
 
     #[test]

@@ -1,16 +1,18 @@
 //! Thousands of admitted clients start an input at the same time, and never finish that input.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
-use codec::ProtocolVersion;
+use bytes::Bytes;
+use codec::{Packet, ProtocolVersion, Qos};
 use testkit::ports::Port;
-use testkit::{Cluster, ClusterOptions, ConnectOptions, skip, wait_until};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, skip, wait_until, wire};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use super::MIB;
 use super::connecting::prepare;
-use crate::harness::bulk::Bulk;
+use crate::harness::bulk::{Bulk, message};
 use crate::harness::scene::{options, publisher};
 use crate::transports::{listener, tcp, tls};
 
@@ -124,4 +126,45 @@ async fn unfinished_client_hellos_do_not_exhaust_the_memory() {
 async fn unfinished_upgrade_requests_do_not_exhaust_the_memory() {
     let name = "unfinished_upgrade_requests_do_not_exhaust_the_memory";
     assert_survives(name, Unfinished::UpgradeRequest, 6_000).await;
+}
+
+#[tokio::test]
+async fn aliases_for_long_topics_do_not_exhaust_the_memory() {
+    /// Each of these defines aliases of 1 MB.
+    const CLIENTS: usize = 500;
+    let name = "aliases_for_long_topics_do_not_exhaust_the_memory";
+    let single = ClusterOptions {
+        nodes: 1,
+        alone: true,
+        ..options()
+    };
+    let groups = match prepare(&single, LIMIT_BYTES) {
+        Ok(groups) => groups,
+        Err(error) => return skip(name, &error.to_string()),
+    };
+    let binary = groups.launcher();
+    let cluster = Cluster::start(name, ClusterOptions { binary, ..single }).await;
+    let mut bystander = publisher(&cluster, 1, "bystander", VERSION).await;
+    let mut clients = Vec::new();
+    for number in 0..CLIENTS {
+        let options = ConnectOptions::transient(format!("hub-{number}"), VERSION);
+        clients.push(Bulk::connect(cluster.mqtt(1), &options).await);
+    }
+
+    for alias in 1..=16 {
+        let topic = format!("{alias:x<65000}");
+        let mut publish = message(&topic, Qos::AtLeastOnce, alias, Bytes::new());
+        publish.topic_alias = NonZeroU16::new(alias);
+        let packet = wire::encode(&Packet::Publish(publish), VERSION);
+        for client in &mut clients {
+            // The node may have closed the connection already.
+            if client.write(&packet).await {
+                client.recv().await;
+            }
+        }
+    }
+    assert_eq!(groups.oom_kills(), 0);
+    let closed = "holdfast_connections_closed_total";
+    assert!(cluster.metric(1, closed, ("reason", "overload")).await > 0.5);
+    bystander.publish_qos1(1, "alive", "yes").await;
 }

@@ -192,11 +192,12 @@ impl Resources {
         permit
     }
 
-    /// Charges `bytes` that a connection has just added to its unprocessed input. Returns `false` if the
+    /// Charges `bytes` that a connection has just added to its input or aliases. Returns `false` if the
     /// connection must be dropped, because neither the budget for buffers nor the node has memory left.
     pub(crate) fn admit_input(&self, bytes: usize) -> bool {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        !self.pressure.budget.is_full() || self.overload.headroom.try_charge(bytes).is_some()
+        !self.pressure.budget.is_full_with_exempt()
+            || self.overload.headroom.try_charge(bytes).is_some()
     }
 
     /// Charges an authenticated client for the memory of its connection. If a node under pressure has too

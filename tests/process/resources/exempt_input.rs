@@ -1,0 +1,140 @@
+//! Short input and Topic Aliases leave the budget for buffers to others, and are closed only when memory is short.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use bytes::Bytes;
+use codec::{Packet, ProtocolVersion, Qos};
+use testkit::ports::Port;
+use testkit::{Cluster, ClusterOptions, let_pass, wait_until, wire};
+use tokio::io::AsyncWriteExt as _;
+
+use super::in_flight::set_shortage;
+use super::stuck_buffers::{closed, connect};
+use crate::harness::bulk::{Bulk, message};
+use crate::harness::scene::options;
+use crate::transports::{listener, tls};
+
+const LIMITS: &str = "buffers_max_bytes = \"4MiB\"\nmemory_high = \"256MiB\"";
+/// With about 12 KB each, these clients hold more than the limit for buffers.
+const CLIENTS: u32 = 450;
+const IN_TIME: Duration = Duration::from_secs(40);
+const VERSION: ProtocolVersion = ProtocolVersion::V5;
+
+fn single() -> ClusterOptions {
+    ClusterOptions {
+        nodes: 1,
+        limits: LIMITS,
+        ..options()
+    }
+}
+
+/// Connects the clients, and then lets each of them send these `bytes`.
+async fn send_from_each(cluster: &Cluster, bytes: &[u8]) -> Vec<Bulk> {
+    let mut clients = Vec::new();
+    for number in 0..CLIENTS {
+        clients.push(connect(cluster, &format!("holder-{number}")).await);
+    }
+    for client in &mut clients {
+        assert!(client.write(bytes).await);
+    }
+    clients
+}
+
+/// Checks that the clients delay nobody, and that a shortage of memory closes only as many as exceed the limit.
+async fn assert_closed_only_in_a_shortage(cluster: &mut Cluster) {
+    let mut bystander = connect(cluster, "bystander").await;
+    assert!(bystander.is_acknowledged(900_000).await);
+    assert!(closed(cluster).await < 1.0);
+
+    set_shortage(cluster, true).await;
+    let are_closed = async || closed(cluster).await > 0.0;
+    wait_until("clients are closed", IN_TIME, are_closed).await;
+    assert!(bystander.is_acknowledged(900_000).await);
+    assert!(closed(cluster).await < f64::from(CLIENTS / 2));
+}
+
+/// Like [`assert_closed_only_in_a_shortage`], while each of the `clients` keeps sending these `bytes`.
+async fn assert_while_sending(cluster: &mut Cluster, clients: &mut [Bulk], bytes: &[u8]) {
+    let trickle = async {
+        loop {
+            for client in &mut *clients {
+                client.write(bytes).await;
+            }
+            let_pass(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = assert_closed_only_in_a_shortage(cluster) => {}
+        () = trickle => {}
+    }
+}
+
+#[tokio::test]
+async fn short_unfinished_packets_are_closed_only_when_memory_is_short() {
+    let name = "short_unfinished_packets_are_closed_only_when_memory_is_short";
+    let mut cluster = Cluster::start(name, single()).await;
+    let publish = message("t", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 15_000]));
+    let packet = wire::encode(&Packet::Publish(publish), VERSION);
+    let mut clients = send_from_each(&cluster, &packet[..9_000]).await;
+    assert_while_sending(&mut cluster, &mut clients, b"x").await;
+}
+
+#[tokio::test]
+async fn clients_with_long_aliases_are_closed_only_when_memory_is_short() {
+    let name = "clients_with_long_aliases_are_closed_only_when_memory_is_short";
+    let mut cluster = Cluster::start(name, single()).await;
+    let mut publish = message(&"t".repeat(9_000), Qos::AtMostOnce, 0, Bytes::new());
+    publish.topic_alias = Some(NonZeroU16::MIN);
+    let packet = wire::encode(&Packet::Publish(publish), VERSION);
+    let mut clients = send_from_each(&cluster, &packet).await;
+    let ping = wire::encode(&Packet::Pingreq, VERSION);
+    assert_while_sending(&mut cluster, &mut clients, &ping).await;
+}
+
+#[tokio::test]
+async fn unfinished_tls_records_are_closed_only_when_memory_is_short() {
+    let name = "unfinished_tls_records_are_closed_only_when_memory_is_short";
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
+    let with_tls = ClusterOptions {
+        listeners: listener("mqtts", &port, &files.server()),
+        ..single()
+    };
+    let mut cluster = Cluster::start(name, with_tls).await;
+    let connector = tls::connector(&files.authority, None, &tls::BOTH);
+    let mut sockets = Vec::new();
+    for number in 0..CLIENTS {
+        let stream = tls::connected(&port, &connector, &format!("holder-{number}")).await;
+        let (mut socket, _) = stream.into_inner();
+        let record = tls::unfinished_record(12_000);
+        socket.write_all(&record).await.unwrap();
+        sockets.push(socket);
+    }
+    assert_closed_only_in_a_shortage(&mut cluster).await;
+}
+
+#[tokio::test]
+async fn rate_limited_tls_publishers_leave_room_in_the_budget() {
+    let name = "rate_limited_tls_publishers_leave_room_in_the_budget";
+    let directory = tempfile::tempdir().unwrap();
+    let (files, port) = (tls::Files::new(directory.path()), Port::reserve());
+    let limited = ClusterOptions {
+        listeners: listener("mqtts", &port, &files.server()),
+        limits: "buffers_max_bytes = \"4MiB\"\npublish_rate = 1",
+        ..single()
+    };
+    let cluster = Cluster::start(name, limited).await;
+    let connector = tls::connector(&files.authority, None, &tls::BOTH);
+    let publish = message("t", Qos::AtLeastOnce, 1, Bytes::from(vec![b'x'; 150]));
+    let batch = wire::encode(&Packet::Publish(publish), VERSION).repeat(95);
+    let mut paused = Vec::new();
+    for number in 0..CLIENTS {
+        let mut stream = tls::connected(&port, &connector, &format!("paused-{number}")).await;
+        stream.write_all(&batch).await.unwrap();
+        paused.push(stream);
+    }
+    let mut bystander = connect(&cluster, "bystander").await;
+    assert!(bystander.is_acknowledged(900_000).await);
+    assert!(closed(&cluster).await < 1.0);
+}
