@@ -4,9 +4,9 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use bytes::Bytes;
-use codec::{Packet, ProtocolVersion, Qos};
+use codec::{Connect, Packet, ProtocolVersion, Qos};
 use testkit::ports::Port;
-use testkit::{Cluster, ClusterOptions, let_pass, wait_until, wire};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until, wire};
 use tokio::io::AsyncWriteExt as _;
 
 use super::in_flight::set_shortage;
@@ -16,8 +16,8 @@ use crate::harness::scene::options;
 use crate::transports::{listener, tls};
 
 const LIMITS: &str = "buffers_max_bytes = \"4MiB\"\nmemory_high = \"256MiB\"";
-/// With about 12 KB each, these clients hold more than the limit for buffers.
-const CLIENTS: u32 = 450;
+/// With at least 9 KB each, these clients hold more than the limit for buffers.
+const CLIENTS: u32 = 550;
 const IN_TIME: Duration = Duration::from_secs(40);
 const VERSION: ProtocolVersion = ProtocolVersion::V5;
 
@@ -81,15 +81,48 @@ async fn short_unfinished_packets_are_closed_only_when_memory_is_short() {
 }
 
 #[tokio::test]
-async fn clients_with_long_aliases_are_closed_only_when_memory_is_short() {
-    let name = "clients_with_long_aliases_are_closed_only_when_memory_is_short";
+async fn clients_with_many_aliases_are_closed_only_when_memory_is_short() {
+    let name = "clients_with_many_aliases_are_closed_only_when_memory_is_short";
     let mut cluster = Cluster::start(name, single()).await;
-    let mut publish = message(&"t".repeat(9_000), Qos::AtMostOnce, 0, Bytes::new());
-    publish.topic_alias = Some(NonZeroU16::MIN);
-    let packet = wire::encode(&Packet::Publish(publish), VERSION);
-    let mut clients = send_from_each(&cluster, &packet).await;
+    let mut packets = Vec::new();
+    for alias in 1..=16 {
+        let mut publish = message(&"t".repeat(500), Qos::AtMostOnce, 0, Bytes::new());
+        publish.topic_alias = NonZeroU16::new(alias);
+        packets.extend(wire::encode(&Packet::Publish(publish), VERSION));
+    }
+    let mut clients = send_from_each(&cluster, &packets).await;
     let ping = wire::encode(&Packet::Pingreq, VERSION);
     assert_while_sending(&mut cluster, &mut clients, &ping).await;
+}
+
+#[tokio::test]
+async fn the_broker_defines_no_alias_while_memory_is_short() {
+    let name = "the_broker_defines_no_alias_while_memory_is_short";
+    let mut cluster = Cluster::start(name, single()).await;
+    let hello = Connect {
+        topic_alias_maximum: Some(5),
+        ..ConnectOptions::transient("subscriber", VERSION).packet()
+    };
+    let mut subscriber = Client::open(cluster.mqtt(1), "subscriber", VERSION, cluster.history())
+        .await
+        .unwrap();
+    subscriber.send(&Packet::Connect(Box::new(hello))).await;
+    assert!(matches!(subscriber.recv().await, Ok(Packet::Connack(_))));
+    subscriber.subscribe("#", Qos::AtMostOnce).await;
+    let mut publisher = connect(&cluster, "publisher").await;
+    let mut alias_of = async |topic| {
+        let publish = message(topic, Qos::AtMostOnce, 0, Bytes::new());
+        publisher.send(&Packet::Publish(publish)).await;
+        let Ok(Packet::Publish(received)) = subscriber.recv().await else {
+            panic!("expected PUBLISH");
+        };
+        received.topic_alias
+    };
+
+    assert_eq!(alias_of("early").await, Some(NonZeroU16::MIN));
+    set_shortage(&mut cluster, true).await;
+    assert_eq!(alias_of("late").await, None);
+    assert_eq!(alias_of("early").await, Some(NonZeroU16::MIN));
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codec::{
     Ack, Packet, PacketId, PacketType, PublishHeader, Qos, ReasonCode, TopicFilter, TopicForm,
-    encoded_publish_len,
+    TopicName, encoded_publish_len,
 };
 use raft_store::{Command, RetainedRest, SINK_PREFIX, Shard, model::command};
 use session::sender::{Acknowledgement, Bound, Event, Input, Live, Loss, Output, Transmission};
@@ -345,6 +345,17 @@ impl Connection {
         }
     }
 
+    /// Returns the form in which to send `topic`. An alias keeps a copy of its topic, so none is defined
+    /// while memory is short.
+    fn topic_form(&self, topic: &TopicName) -> TopicForm {
+        let form = self.aliases.outbound.form(topic);
+        let is_new = matches!(form, TopicForm::DefineAlias(_));
+        if is_new && self.broker.resources.overload.is_memory_low() {
+            return TopicForm::Name;
+        }
+        form
+    }
+
     /// Passes a delivery that a transient session has put in flight to the sender. The session never
     /// sends it again, so the memory is free once it is written, even if the client does not
     /// acknowledge it.
@@ -383,7 +394,7 @@ impl Connection {
             qos: delivery.qos,
             retain: delivery.retain,
             packet_id,
-            topic_form: self.aliases.outbound.form(&message.topic),
+            topic_form: self.topic_form(&message.topic),
             waited_s: stored.expires_at.map_or(0, |_| waited_s()),
             subscription_identifiers: &delivery.identifiers,
         };

@@ -16,7 +16,6 @@ use crate::connection::end::End;
 use crate::connection::retained::Barrier;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::backlog::Backlog;
-use crate::delivery::budget::UNCOUNTED_MAX;
 use crate::delivery::mailbox::Mail;
 use crate::delivery::member_load::Activity;
 use crate::metrics::causes::CloseCause;
@@ -225,12 +224,9 @@ impl Connection {
         stalls.input.update(self.wire.input_bytes() > 0, self.now);
         stalls.queue.update(has_queue, self.now);
         stalls.output.update(!self.wire.output.is_empty(), self.now);
-        let has_counted_aliases = self.wire.alias_bytes > UNCOUNTED_MAX;
-        stalls.aliases.update(has_counted_aliases, self.now);
         let progress = &self.mailbox.progress;
         progress.set_stalled_since(stalls.outgoing_since());
-        let incoming_since = stalls.incoming_since().unwrap_or(self.now);
-        progress.set_exempt_input(incoming_since, self.wire.share.exempt());
+        progress.set_exempt_input(stalls.incoming_since(), self.wire.share.exempt());
     }
 
     /// Processes mail that arrived `after` the request with that tag.

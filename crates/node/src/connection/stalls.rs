@@ -36,8 +36,6 @@ pub(super) struct ConnectionStalls {
     pub(super) queue: Stall,
     /// For space in the socket. Ends when the socket takes any bytes.
     pub(super) output: Stall,
-    /// For the release of Topic Aliases for long topics. No packet ends this wait.
-    pub(super) aliases: Stall,
 }
 
 impl ConnectionStalls {
@@ -46,9 +44,9 @@ impl ConnectionStalls {
         self.queue.since.into_iter().chain(self.output.since).min()
     }
 
-    /// Returns since when memory that the client has filled has waited.
+    /// Returns since when input has waited.
     pub(super) fn incoming_since(&self) -> Option<Timestamp> {
-        self.input.since.into_iter().chain(self.aliases.since).min()
+        self.input.since
     }
 }
 

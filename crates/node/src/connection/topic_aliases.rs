@@ -7,8 +7,10 @@ use codec::{TopicForm, TopicName};
 use lru::LruCache;
 
 /// Each connection keeps its own copy of a topic that has an alias. The broker defines no alias for
-/// a longer topic than this, and a client's alias for one is charged to the memory of the node.
+/// a longer topic than this.
 const SHORT_TOPIC_BYTES_MAX: usize = 512;
+/// The memory of a client's alias in addition to its topic.
+const ALIAS_OVERHEAD_BYTES: usize = 64;
 
 /// Aliases that the client has defined.
 #[derive(Debug, Default)]
@@ -35,7 +37,7 @@ impl InboundAliases {
         }
     }
 
-    /// Returns the bytes of the long topics.
+    /// Returns the memory of the aliases.
     pub(super) fn charged_bytes(&self) -> usize {
         self.charged_bytes
     }
@@ -51,11 +53,7 @@ fn is_long(topic: &TopicName) -> bool {
 }
 
 fn charge(topic: &TopicName) -> usize {
-    if is_long(topic) {
-        topic.as_bytes().len()
-    } else {
-        0
-    }
+    topic.as_bytes().len().saturating_add(ALIAS_OVERHEAD_BYTES)
 }
 
 /// Aliases that the broker has defined. When all are in use, the least recently used one is
@@ -178,15 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn a_long_topic_is_charged_until_the_client_redefines_its_alias() {
+    fn a_topic_is_charged_until_the_client_redefines_its_alias() {
         let mut aliases = InboundAliases::default();
         let mut define = |number, bytes| {
             aliases.define(alias(number), &topic(&"t".repeat(bytes)));
             aliases.charged_bytes()
         };
-        assert_eq!(define(1, SHORT_TOPIC_BYTES_MAX), 0);
-        assert_eq!(define(1, 513), 513);
-        assert_eq!(define(2, 1_000), 1_513);
-        assert_eq!(define(1, 1), 1_000);
+        assert_eq!(define(1, 100), 100 + ALIAS_OVERHEAD_BYTES);
+        assert_eq!(define(2, 1_000), 1_100 + 2 * ALIAS_OVERHEAD_BYTES);
+        assert_eq!(define(1, 1), 1_001 + 2 * ALIAS_OVERHEAD_BYTES);
     }
 }

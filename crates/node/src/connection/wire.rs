@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::interrupt::unless;
 use crate::connection::output::Output;
-use crate::delivery::budget::{BufferBudget, Share, UNCOUNTED_MAX};
+use crate::delivery::budget::{BufferBudget, EXEMPT_STEP, Share, UNCOUNTED_MAX};
 use crate::metrics::count::{self, PacketCounts};
 use crate::transport::{InputMeter, Reader, Transport, Writer, discard};
 
@@ -111,7 +111,7 @@ pub(super) struct Wire {
     pub(super) last_packet: Instant,
     /// When bytes last arrived, even if they did not complete a packet.
     pub(super) last_bytes: Instant,
-    /// The bytes of the client's Topic Aliases for long topics.
+    /// The memory of the client's Topic Aliases.
     pub(super) alias_bytes: usize,
     /// Whether the client's CONNECT has been accepted. Until then, no input is exempt from the budget.
     pub(super) is_accepted: bool,
@@ -169,7 +169,7 @@ impl Wire {
     pub(super) fn input_growth(&mut self) -> usize {
         let bytes = self.input_bytes().saturating_add(self.alias_bytes);
         let before = std::mem::replace(&mut self.checked_input_bytes, bytes);
-        if bytes <= UNCOUNTED_MAX {
+        if bytes <= EXEMPT_STEP {
             return 0;
         }
         bytes.saturating_sub(before)

@@ -26,6 +26,9 @@ use crate::delivery::turn::TurnQueue;
 pub(crate) const UNCOUNTED_MAX: usize = 4 * 1024;
 /// A connection's usage is rounded up to a multiple of this size, which reduces contention on the total.
 const SHARE_STEP: usize = UNCOUNTED_MAX;
+/// Exempt input that a connection may hold without being counted, and the step to which more is rounded up.
+/// Thousands of connections can fill this allowance when the node has no memory left, so it is small.
+pub(crate) const EXEMPT_STEP: usize = 1024;
 /// Size from which a message's content is counted once. Smaller messages count once per recipient.
 pub(crate) const LARGE_BYTES: usize = 1024;
 /// Cost of a queued message in addition to its content: its mail or queue entry, and part of its
@@ -255,12 +258,12 @@ impl Share {
 
     /// Sets the bytes that count toward the limit.
     pub(crate) fn set(&mut self, bytes: usize) {
-        recount(&self.budget.used, &mut self.counted, bytes);
+        recount(&self.budget.used, &mut self.counted, bytes, SHARE_STEP);
     }
 
     /// Sets the bytes of exempt input.
     pub(crate) fn set_exempt(&mut self, bytes: usize) {
-        recount(&self.budget.exempt, &mut self.exempt, bytes);
+        recount(&self.budget.exempt, &mut self.exempt, bytes, EXEMPT_STEP);
     }
 
     /// Returns what this share adds to the total of exempt input.
@@ -276,14 +279,15 @@ impl Drop for Share {
     }
 }
 
-/// Changes the part of `total` that is `counted` for one connection. Small changes leave both as they are.
-fn recount(total: &AtomicUsize, counted: &mut usize, bytes: usize) {
-    let wanted = if bytes <= UNCOUNTED_MAX {
+/// Changes the part of `total` that is `counted` for one connection. Usage of up to one `step` is free,
+/// and more is rounded up to whole steps.
+fn recount(total: &AtomicUsize, counted: &mut usize, bytes: usize, step: usize) {
+    let wanted = if bytes <= step {
         0
     } else {
-        bytes.div_ceil(SHARE_STEP).saturating_mul(SHARE_STEP)
+        bytes.div_ceil(step).saturating_mul(step)
     };
-    let is_spare = wanted > 0 && wanted.saturating_add(SHARE_STEP) == *counted;
+    let is_spare = wanted > 0 && wanted.saturating_add(step) == *counted;
     if wanted == *counted || is_spare {
         return;
     }
@@ -314,6 +318,10 @@ mod tests {
         let mut share = Share::new(&budget);
         share.set(2 * SHARE_STEP);
         assert!(!budget.is_full_with_exempt());
+        share.set_exempt(EXEMPT_STEP);
+        assert_eq!(budget.exempt(), 0);
+        share.set_exempt(EXEMPT_STEP + 1);
+        assert_eq!(budget.exempt(), 2 * EXEMPT_STEP);
         share.set_exempt(2 * SHARE_STEP);
         assert!(budget.is_full_with_exempt() && !budget.is_tight());
         drop(share);

@@ -16,8 +16,8 @@ pub(crate) struct Progress {
     receiving: AtomicU64,
     /// In milliseconds; 0 if no message waits for the client.
     stalled_since: AtomicU64,
-    /// In milliseconds.
-    exempt_since: AtomicU64,
+    /// In milliseconds; 0 if no input waits.
+    input_since: AtomicU64,
     exempt_bytes: AtomicUsize,
 }
 
@@ -43,17 +43,22 @@ impl Progress {
         }
     }
 
-    /// Records the input that is exempt from the buffer budget, and since when that input has waited.
-    pub(crate) fn set_exempt_input(&self, since: Timestamp, bytes: usize) {
-        self.exempt_since.store(since.as_millis(), Relaxed);
+    /// Records since when input has waited, and the bytes of input that are exempt from the buffer budget.
+    pub(crate) fn set_exempt_input(&self, since: Option<Timestamp>, bytes: usize) {
+        let since_ms = since.map_or(0, Timestamp::as_millis);
+        self.input_since.store(since_ms, Relaxed);
         self.exempt_bytes.store(bytes, Relaxed);
     }
 
-    /// Returns since when exempt input has waited, and its bytes. Returns `None` if there is too little to count.
-    pub(crate) fn exempt_input(&self) -> Option<(Timestamp, usize)> {
-        let since = Timestamp::from_millis(self.exempt_since.load(Relaxed));
-        let bytes = self.exempt_bytes.load(Relaxed);
-        (bytes > 0).then_some((since, bytes))
+    pub(crate) fn input_since(&self) -> Option<Timestamp> {
+        match self.input_since.load(Relaxed) {
+            0 => None,
+            since_ms => Some(Timestamp::from_millis(since_ms)),
+        }
+    }
+
+    pub(crate) fn exempt_bytes(&self) -> usize {
+        self.exempt_bytes.load(Relaxed)
     }
 
     /// Returns a mark while the client's packets wait for the cluster, and not for a client or a limit.

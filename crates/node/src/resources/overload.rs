@@ -35,7 +35,7 @@ use crate::config::LimitsConfig;
 use crate::metrics::sums::SUMS;
 use crate::metrics::{self, count};
 use crate::resources::Resources;
-use crate::resources::slow_subscribers::close_outside_budget;
+use crate::resources::slow_subscribers::{close_exempt_holders, close_unacknowledging};
 
 pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 pub(crate) use self::connect_queue::Ticket;
@@ -264,7 +264,8 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
             local.registry.announce_to_workers();
         }
         if overload.is_memory_low() {
-            close_outside_budget(&resources);
+            close_unacknowledging(&resources);
+            close_exempt_holders(&resources);
         }
         let interval = if thresholds.is_near(sample.charged) {
             NEAR_SAMPLE_INTERVAL

@@ -19,9 +19,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection that holds less than this is closed only if it has stalled, because a burst of messages puts
 /// that much into the buffers of healthy subscribers.
 const ACTIVE_HELD_BYTES_MIN: usize = 16 * 1024;
-/// Unless memory is low, such a connection gets this long to take a message, so that a slow link or a slow
+/// A connection gets this long to take a message or to complete a packet, so that a slow link or a slow
 /// handler is not taken for a stall.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// One check closes the holders of at most this fraction of the limit for buffers in exempt input. The next
+/// sample of the memory then shows whether that was enough.
+const EXEMPT_BATCH_DIVISOR: usize = 4;
 
 /// Monitors slow subscribers and the buffer budget until the node stops.
 pub(crate) async fn relieve(resources: Arc<Resources>) {
@@ -98,26 +101,19 @@ fn choose<C>(
     chosen
 }
 
-/// Closes connections while the memory outside the budget exceeds the limit for buffers. That memory is the
-/// unacknowledged messages of transient subscribers, and exempt input. Call while memory is short.
-pub(crate) fn close_outside_budget(resources: &Resources) {
-    let pressure = &resources.pressure;
-    let unacknowledged = pressure.unacknowledged.load(Ordering::Relaxed);
-    let total = unacknowledged.saturating_add(pressure.budget.exempt());
-    let excess = total.saturating_sub(pressure.budget.max());
+/// Closes transient subscribers while their unacknowledged messages exceed the limit for buffers. Call
+/// while memory is short.
+pub(crate) fn close_unacknowledging(resources: &Resources) {
+    let total = resources.pressure.unacknowledged.load(Ordering::Relaxed);
+    let excess = total.saturating_sub(resources.pressure.budget.max());
     let local = resources.cluster.dispatch.incarnation();
     let Some(local) = local.filter(|_| excess > 0) else {
         return;
     };
-    let now = clock::timestamp();
     let mut holders = Vec::new();
     for (_, mailbox) in local.registry.mailboxes() {
-        let held = [
-            mailbox.unacknowledged.held(),
-            mailbox.progress.exempt_input(),
-        ];
-        for (since, bytes) in held.into_iter().flatten() {
-            holders.push((now.since(since), bytes, Arc::clone(&mailbox)));
+        if let Some((since, bytes)) = mailbox.unacknowledged.held() {
+            holders.push((clock::timestamp().since(since), bytes, mailbox));
         }
     }
     let mut closed = 0_usize;
@@ -135,9 +131,63 @@ pub(crate) fn close_outside_budget(resources: &Resources) {
     if closed > 0 {
         tracing::warn!(
             closed,
-            "memory is low; closing connections with many unacknowledged messages or with stalled input"
+            "memory is low; closing transient subscribers with many unacknowledged messages"
         );
     }
+}
+
+/// Closes some holders of exempt input while that input and the unacknowledged messages together exceed the
+/// limit for buffers. Call while memory is short.
+pub(crate) fn close_exempt_holders(resources: &Resources) {
+    let budget = &resources.pressure.budget;
+    let unacknowledged = resources.pressure.unacknowledged.load(Ordering::Relaxed);
+    let exempt_max = budget.max().saturating_sub(unacknowledged);
+    let excess = budget.exempt().saturating_sub(exempt_max);
+    let local = resources.cluster.dispatch.incarnation();
+    let Some(local) = local.filter(|_| excess > 0) else {
+        return;
+    };
+    let now = clock::timestamp();
+    let mut holders = Vec::new();
+    for (_, mailbox) in local.registry.mailboxes() {
+        let bytes = mailbox.progress.exempt_bytes();
+        if bytes > 0 {
+            let since = mailbox.progress.input_since().unwrap_or(now);
+            holders.push((now.since(since), bytes, mailbox));
+        }
+    }
+    let is_severe = resources.overload.is_shortage_severe();
+    let mut closed = 0_usize;
+    for mailbox in choose_exempt(holders, excess, budget.max(), is_severe) {
+        if !mailbox.is_closing() {
+            mailbox.push(Mail::Close(CloseReason::QueueFull));
+            closed += 1;
+        }
+    }
+    if closed > 0 {
+        tracing::warn!(
+            closed,
+            "memory is low; closing connections with unfinished packets or many Topic Aliases"
+        );
+    }
+}
+
+/// Returns the holders of exempt input to close: the stalled ones, or in a severe shortage the largest. Each
+/// of the `holders` has the time for which its input has waited, and its bytes.
+fn choose_exempt<C>(
+    holders: Vec<(Duration, usize, C)>,
+    excess: usize,
+    buffers_max: usize,
+    is_severe: bool,
+) -> Vec<C> {
+    let batch = excess.min(buffers_max / EXEMPT_BATCH_DIVISOR);
+    if !is_severe {
+        return most_silent(holders, batch, STALLED_AFTER);
+    }
+    let sizes = holders
+        .into_iter()
+        .map(|(_, bytes, holder)| (bytes, holder));
+    largest(sizes.collect(), batch).0
 }
 
 /// Returns the connections to close in order to free `excess` bytes. Each of the `holders` has the time
@@ -177,6 +227,21 @@ fn largest<C>(mut candidates: Vec<(usize, C)>, mut excess: usize) -> (Vec<C>, us
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn active_holders_of_exempt_input_are_closed_only_in_a_severe_shortage_and_in_batches() {
+        let chosen = |buffers_max, is_severe| {
+            let holders = vec![
+                (STALLED_AFTER, 10, "stalled"),
+                (STUCK_AFTER, 20, "uploading"),
+                (Duration::ZERO, 30, "aliases"),
+            ];
+            choose_exempt(holders, 50, buffers_max, is_severe)
+        };
+        assert_eq!(chosen(1_000, false), ["stalled"]);
+        assert_eq!(chosen(1_000, true), ["aliases", "uploading"]);
+        assert_eq!(chosen(30 * EXEMPT_BATCH_DIVISOR, true), ["aliases"]);
+    }
 
     #[test]
     fn large_connections_are_spared_only_if_stalled_ones_hold_the_whole_excess() {
