@@ -1,4 +1,4 @@
-//! Short input and Topic Aliases leave the budget for buffers to others, and are closed only when memory is short.
+//! Short input and Topic Aliases leave the budget for buffers to others, and are limited only when memory is short.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -54,45 +54,73 @@ async fn assert_closed_only_in_a_shortage(cluster: &mut Cluster) {
     assert!(closed(cluster).await < f64::from(CLIENTS / 2));
 }
 
-/// Like [`assert_closed_only_in_a_shortage`], while each of the `clients` keeps sending these `bytes`.
-async fn assert_while_sending(cluster: &mut Cluster, clients: &mut [Bulk], bytes: &[u8]) {
-    let trickle = async {
-        loop {
-            for client in &mut *clients {
-                client.write(bytes).await;
-            }
-            let_pass(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::select! {
-        () = assert_closed_only_in_a_shortage(cluster) => {}
-        () = trickle => {}
-    }
+/// Returns the first 9,000 bytes of a packet of 15 KB.
+fn unfinished_packet() -> Bytes {
+    let publish = message("t", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 15_000]));
+    wire::encode(&Packet::Publish(publish), VERSION).slice(..9_000)
+}
+
+/// Returns a message that defines an alias for a topic of this length.
+fn defining(alias: u16, topic_bytes: usize, qos: Qos) -> Packet {
+    let mut publish = message(&"t".repeat(topic_bytes), qos, alias, Bytes::new());
+    publish.topic_alias = NonZeroU16::new(alias);
+    Packet::Publish(publish)
 }
 
 #[tokio::test]
 async fn short_unfinished_packets_are_closed_only_when_memory_is_short() {
     let name = "short_unfinished_packets_are_closed_only_when_memory_is_short";
     let mut cluster = Cluster::start(name, single()).await;
-    let publish = message("t", Qos::AtMostOnce, 0, Bytes::from(vec![b'x'; 15_000]));
-    let packet = wire::encode(&Packet::Publish(publish), VERSION);
-    let mut clients = send_from_each(&cluster, &packet[..9_000]).await;
-    assert_while_sending(&mut cluster, &mut clients, b"x").await;
+    let mut clients = send_from_each(&cluster, &unfinished_packet()).await;
+    let trickle = async {
+        loop {
+            for client in &mut clients {
+                client.write(b"x").await;
+            }
+            let_pass(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! {
+        () = assert_closed_only_in_a_shortage(&mut cluster) => {}
+        () = trickle => {}
+    }
 }
 
 #[tokio::test]
-async fn clients_with_many_aliases_are_closed_only_when_memory_is_short() {
-    let name = "clients_with_many_aliases_are_closed_only_when_memory_is_short";
+async fn aliases_count_toward_the_limit_but_only_stalled_clients_are_closed() {
+    let name = "aliases_count_toward_the_limit_but_only_stalled_clients_are_closed";
     let mut cluster = Cluster::start(name, single()).await;
-    let mut packets = Vec::new();
-    for alias in 1..=16 {
-        let mut publish = message(&"t".repeat(500), Qos::AtMostOnce, 0, Bytes::new());
-        publish.topic_alias = NonZeroU16::new(alias);
-        packets.extend(wire::encode(&Packet::Publish(publish), VERSION));
+    let definition = |alias| wire::encode(&defining(alias, 500, Qos::AtMostOnce), VERSION);
+    let definitions: Vec<u8> = (1..=16).flat_map(definition).collect();
+    let mut holders = send_from_each(&cluster, &definitions).await;
+    let mut stalled = connect(&cluster, "stalled").await;
+    assert!(stalled.write(&unfinished_packet()).await);
+
+    assert_closed_only_in_a_shortage(&mut cluster).await;
+    assert!(matches!(stalled.recv().await, Some(Packet::Disconnect(_))));
+    for holder in &mut holders {
+        assert!(holder.is_acknowledged(10).await);
     }
-    let mut clients = send_from_each(&cluster, &packets).await;
-    let ping = wire::encode(&Packet::Pingreq, VERSION);
-    assert_while_sending(&mut cluster, &mut clients, &ping).await;
+}
+
+#[tokio::test]
+async fn large_aliases_cannot_grow_while_memory_is_short() {
+    let name = "large_aliases_cannot_grow_while_memory_is_short";
+    let mut cluster = Cluster::start(name, single()).await;
+    let mut early = connect(&cluster, "early").await;
+    let mut late = connect(&cluster, "late").await;
+    let is_accepted = async |client: &mut Bulk, alias, topic_bytes| {
+        let packet = defining(alias, topic_bytes, Qos::AtLeastOnce);
+        client.send(&packet).await;
+        matches!(client.recv().await, Some(Packet::Puback(_)))
+    };
+    assert!(is_accepted(&mut early, 1, 60_000).await);
+
+    set_shortage(&mut cluster, true).await;
+    assert!(is_accepted(&mut early, 1, 60_000).await);
+    assert!(!is_accepted(&mut early, 2, 1).await);
+    assert!(is_accepted(&mut late, 1, 16_000).await);
+    assert!(!is_accepted(&mut late, 2, 1_000).await);
 }
 
 #[tokio::test]

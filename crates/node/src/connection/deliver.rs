@@ -345,12 +345,12 @@ impl Connection {
         }
     }
 
-    /// Returns the form in which to send `topic`. An alias keeps a copy of its topic, so none is defined
-    /// while memory is short.
+    /// Returns the form in which to send `topic`. An alias keeps a copy of its topic, so one is defined
+    /// only while memory is plentiful.
     fn topic_form(&self, topic: &TopicName) -> TopicForm {
         let form = self.aliases.outbound.form(topic);
         let is_new = matches!(form, TopicForm::DefineAlias(_));
-        if is_new && self.broker.resources.overload.is_memory_low() {
+        if is_new && !self.broker.resources.overload.is_memory_plentiful() {
             return TopicForm::Name;
         }
         form

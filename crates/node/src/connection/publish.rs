@@ -22,10 +22,14 @@ use crate::delivery::routes::Routes;
 use crate::delivery::shared::{SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::delivery::waiter::LiveWaiter;
-use crate::metrics::causes::LossCause;
+use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::{count, rates};
 use crate::resources::overload::is_stored;
 use crate::trace;
+
+/// Under memory pressure, a client's Topic Aliases may grow only up to this size. The default number of
+/// aliases fits, unless their topics are unusually long.
+const ALIAS_BYTES_PRESSURE_MAX: usize = 16 * 1024;
 
 impl Connection {
     /// Forwards a PUBLISH to every shard and node that may have a subscriber, and to one member of
@@ -153,7 +157,12 @@ impl Connection {
         }
         if let Some(topic) = &publish.topic {
             self.aliases.inbound.define(alias, topic);
-            self.wire.alias_bytes = self.aliases.inbound.charged_bytes();
+            let bytes = self.aliases.inbound.charged_bytes();
+            let allowed_bytes = self.wire.alias_bytes.max(ALIAS_BYTES_PRESSURE_MAX);
+            if bytes > allowed_bytes && self.broker.resources.overload.is_memory_low() {
+                return Err(End::closed(CloseCause::Overload));
+            }
+            self.wire.alias_bytes = bytes;
             return Ok(topic.clone());
         }
         self.aliases.inbound.topic(alias).cloned().ok_or_else(|| {

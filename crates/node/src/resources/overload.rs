@@ -35,7 +35,7 @@ use crate::config::LimitsConfig;
 use crate::metrics::sums::SUMS;
 use crate::metrics::{self, count};
 use crate::resources::Resources;
-use crate::resources::slow_subscribers::{close_exempt_holders, close_unacknowledging};
+use crate::resources::slow_subscribers::close_unacknowledging;
 
 pub(crate) use self::admission::{Request, Resource, SessionKind, is_stored};
 pub(crate) use self::connect_queue::Ticket;
@@ -68,6 +68,8 @@ pub(crate) struct Overload {
     thresholds: Mutex<Thresholds>,
     /// The current [`Level`], which every PUBLISH reads.
     level: AtomicU8,
+    /// Whether the last sample was far below `limits.memory_high`.
+    is_plentiful: AtomicBool,
     /// Whether memory allows clients to restore the subscriptions that Clean Start discarded.
     admits_restoring: AtomicBool,
     /// Whether connections in the reserve may leave their wills in memory.
@@ -94,6 +96,7 @@ impl Overload {
             connects: ConnectQueue::new(connect_timeout / 2),
             thresholds: Mutex::new(Thresholds::new(None, None)),
             level: AtomicU8::new(Level::Normal as u8),
+            is_plentiful: AtomicBool::new(true),
             admits_restoring: AtomicBool::new(true),
             admits_lasting_wills: AtomicBool::new(true),
             was_severe: AtomicBool::new(false),
@@ -175,6 +178,11 @@ impl Overload {
         self.level() >= Level::High
     }
 
+    /// Returns whether memory is far enough below `limits.memory_high` for optional uses.
+    pub(crate) fn is_memory_plentiful(&self) -> bool {
+        self.is_plentiful.load(Ordering::Relaxed)
+    }
+
     fn admits_restoring(&self) -> bool {
         self.admits_restoring.load(Ordering::Relaxed)
     }
@@ -189,7 +197,9 @@ impl Overload {
 
     fn update_level(&self, Sample { charged, settled }: Sample) {
         let thresholds = self.thresholds.lock();
-        let unused = if thresholds.is_near(charged) {
+        let is_near = thresholds.is_near(charged);
+        self.is_plentiful.store(!is_near, Ordering::Relaxed);
+        let unused = if is_near {
             self.socket_bytes()
                 .saturating_add(memory::reusable_bytes().unwrap_or(0))
         } else {
@@ -265,7 +275,6 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
         }
         if overload.is_memory_low() {
             close_unacknowledging(&resources);
-            close_exempt_holders(&resources);
         }
         let interval = if thresholds.is_near(sample.charged) {
             NEAR_SAMPLE_INTERVAL

@@ -22,9 +22,6 @@ const ACTIVE_HELD_BYTES_MIN: usize = 16 * 1024;
 /// A connection gets this long to take a message or to complete a packet, so that a slow link or a slow
 /// handler is not taken for a stall.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
-/// One check closes the holders of at most this fraction of the limit for buffers in exempt input. The next
-/// sample of the memory then shows whether that was enough.
-const EXEMPT_BATCH_DIVISOR: usize = 4;
 
 /// Monitors slow subscribers and the buffer budget until the node stops.
 pub(crate) async fn relieve(resources: Arc<Resources>) {
@@ -41,6 +38,9 @@ pub(crate) async fn relieve(resources: Arc<Resources>) {
             close_largest(&resources);
         }
         was_full = is_full && !was_full;
+        if resources.overload.is_memory_low() {
+            close_stalled_input(&resources);
+        }
     }
 }
 
@@ -136,9 +136,9 @@ pub(crate) fn close_unacknowledging(resources: &Resources) {
     }
 }
 
-/// Closes some holders of exempt input while that input and the unacknowledged messages together exceed the
-/// limit for buffers. Call while memory is short.
-pub(crate) fn close_exempt_holders(resources: &Resources) {
+/// Closes connections whose input has stalled, while exempt input and the unacknowledged messages together
+/// exceed the limit for buffers. Active clients are spared, because they would reconnect and hold as much again.
+fn close_stalled_input(resources: &Resources) {
     let budget = &resources.pressure.budget;
     let unacknowledged = resources.pressure.unacknowledged.load(Ordering::Relaxed);
     let exempt_max = budget.max().saturating_sub(unacknowledged);
@@ -151,14 +151,14 @@ pub(crate) fn close_exempt_holders(resources: &Resources) {
     let mut holders = Vec::new();
     for (_, mailbox) in local.registry.mailboxes() {
         let bytes = mailbox.progress.exempt_bytes();
-        if bytes > 0 {
-            let since = mailbox.progress.input_since().unwrap_or(now);
+        if bytes > 0
+            && let Some(since) = mailbox.progress.input_since()
+        {
             holders.push((now.since(since), bytes, mailbox));
         }
     }
-    let is_severe = resources.overload.is_shortage_severe();
     let mut closed = 0_usize;
-    for mailbox in choose_exempt(holders, excess, budget.max(), is_severe) {
+    for mailbox in most_silent(holders, excess, STALLED_AFTER) {
         if !mailbox.is_closing() {
             mailbox.push(Mail::Close(CloseReason::QueueFull));
             closed += 1;
@@ -167,27 +167,9 @@ pub(crate) fn close_exempt_holders(resources: &Resources) {
     if closed > 0 {
         tracing::warn!(
             closed,
-            "memory is low; closing connections with unfinished packets or many Topic Aliases"
+            "memory is low; closing connections whose input has stalled"
         );
     }
-}
-
-/// Returns the holders of exempt input to close: the stalled ones, or in a severe shortage the largest. Each
-/// of the `holders` has the time for which its input has waited, and its bytes.
-fn choose_exempt<C>(
-    holders: Vec<(Duration, usize, C)>,
-    excess: usize,
-    buffers_max: usize,
-    is_severe: bool,
-) -> Vec<C> {
-    let batch = excess.min(buffers_max / EXEMPT_BATCH_DIVISOR);
-    if !is_severe {
-        return most_silent(holders, batch, STALLED_AFTER);
-    }
-    let sizes = holders
-        .into_iter()
-        .map(|(_, bytes, holder)| (bytes, holder));
-    largest(sizes.collect(), batch).0
 }
 
 /// Returns the connections to close in order to free `excess` bytes. Each of the `holders` has the time
@@ -227,21 +209,6 @@ fn largest<C>(mut candidates: Vec<(usize, C)>, mut excess: usize) -> (Vec<C>, us
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn active_holders_of_exempt_input_are_closed_only_in_a_severe_shortage_and_in_batches() {
-        let chosen = |buffers_max, is_severe| {
-            let holders = vec![
-                (STALLED_AFTER, 10, "stalled"),
-                (STUCK_AFTER, 20, "uploading"),
-                (Duration::ZERO, 30, "aliases"),
-            ];
-            choose_exempt(holders, 50, buffers_max, is_severe)
-        };
-        assert_eq!(chosen(1_000, false), ["stalled"]);
-        assert_eq!(chosen(1_000, true), ["aliases", "uploading"]);
-        assert_eq!(chosen(30 * EXEMPT_BATCH_DIVISOR, true), ["aliases"]);
-    }
 
     #[test]
     fn large_connections_are_spared_only_if_stalled_ones_hold_the_whole_excess() {
