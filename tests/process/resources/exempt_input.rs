@@ -62,7 +62,8 @@ fn unfinished_packet() -> Bytes {
 
 /// Returns a message that defines an alias for a topic of this length.
 fn defining(alias: u16, topic_bytes: usize, qos: Qos) -> Packet {
-    let mut publish = message(&"t".repeat(topic_bytes), qos, alias, Bytes::new());
+    let id = u16::from(qos != Qos::AtMostOnce);
+    let mut publish = message(&"t".repeat(topic_bytes), qos, id, Bytes::new());
     publish.topic_alias = NonZeroU16::new(alias);
     Packet::Publish(publish)
 }
