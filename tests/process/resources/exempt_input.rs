@@ -10,7 +10,7 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, let_pass, wait_un
 use tokio::io::AsyncWriteExt as _;
 
 use super::in_flight::set_shortage;
-use super::stuck_buffers::{closed, connect};
+use super::stuck_buffers::{UNTIL_STALLED, closed, connect};
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::scene::options;
 use crate::transports::{listener, tls};
@@ -43,6 +43,7 @@ async fn send_from_each(cluster: &Cluster, bytes: &[u8]) -> Vec<Bulk> {
 
 /// Checks that the clients delay nobody, and that a shortage of memory closes only as many as exceed the limit.
 async fn assert_closed_only_in_a_shortage(cluster: &mut Cluster) {
+    let_pass(UNTIL_STALLED).await;
     let mut bystander = connect(cluster, "bystander").await;
     assert!(bystander.is_acknowledged(900_000).await);
     assert!(closed(cluster).await < 1.0);

@@ -13,7 +13,8 @@ const LIMITS: &str = "buffers_max_bytes = \"4MiB\"";
 /// With about 12 KB of the budget each, these clients exceed the limit.
 const STUCK_CLIENTS: u32 = 450;
 const IN_TIME: Duration = Duration::from_secs(40);
-const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// The 5 s after which a connection has stalled, and a margin for a busy node. No metric shows such a stall.
+pub(super) const UNTIL_STALLED: Duration = Duration::from_secs(7);
 const VERSION: ProtocolVersion = ProtocolVersion::V5;
 
 async fn start(name: &'static str) -> Cluster {
@@ -56,7 +57,7 @@ async fn assert_recovers(cluster: &Cluster) {
     let are_closed = async || closed(cluster).await > 0.0;
     wait_until("stuck clients are closed", IN_TIME, are_closed).await;
     // Until the remaining ones count as stalled too, the node would close the large publisher instead.
-    let_pass(STALLED_AFTER).await;
+    let_pass(UNTIL_STALLED).await;
     let mut publisher = connect(cluster, "large").await;
     assert!(publisher.is_acknowledged(100_000).await);
     assert!(closed(cluster).await < f64::from(STUCK_CLIENTS));
@@ -97,7 +98,7 @@ async fn a_large_message_gets_room_in_a_budget_that_stalled_subscribers_nearly_f
     let mut publisher = connect(&cluster, "publisher").await;
     let published = publisher.publish("all", 1, payloads(10, 1_000)).await;
     assert_eq!(published.acknowledged, 10);
-    let_pass(STALLED_AFTER).await;
+    let_pass(UNTIL_STALLED).await;
     assert!(closed(&cluster).await < 1.0);
 
     assert!(publisher.is_acknowledged(900_000).await);
