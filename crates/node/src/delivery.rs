@@ -15,6 +15,7 @@ pub(crate) mod mailbox;
 pub(crate) mod member_load;
 pub(crate) mod newest;
 pub(crate) mod outbox_targets;
+mod overfull;
 pub(crate) mod paused_publishers;
 pub(crate) mod peer_stream;
 pub(crate) mod peer_streams;

@@ -321,6 +321,11 @@ impl Connection {
 
     /// Returns the full queue that stops every packet, and the one that stops only a PUBLISH.
     fn full_destinations(&mut self) -> (Option<Destination>, Option<Destination>) {
+        let buffers_max = self.broker.resources.pressure.budget.max();
+        let shard = self
+            .local
+            .overfull_shard(buffers_max)
+            .map(Destination::Shard);
         let (local, gate) = (&self.local, &mut self.gate);
         gate.waits_for
             .take_if(|destination| !local.is_full(*destination, &self.client.client_id));
@@ -336,7 +341,7 @@ impl Connection {
         let peer = local.overfull_peer().map(Destination::Peer);
         match gate.waits_for {
             Some(Destination::Shard(_) | Destination::Peer(_)) => (gate.waits_for, None),
-            Some(Destination::Subscribers(_)) | None => (peer, gate.waits_for),
+            Some(Destination::Subscribers(_)) | None => (peer, gate.waits_for.or(shard)),
         }
     }
 }

@@ -109,10 +109,11 @@ impl Connection {
             mailbox,
             ..
         } = self;
-        // Thousands of idle connections have started their reads before the budget became tight.
-        let budget = wire.share.budget();
+        // Thousands of idle connections have started their reads before the budget became tight, or
+        // the queue of a shard became full. Each connection keeps what it has read while it waits.
+        let (budget, queues) = (wire.share.budget(), &**local);
         let read_bytes_max = move || {
-            if budget.is_tight() {
+            if budget.is_tight() || queues.has_full_shard() {
                 small_bytes
             } else {
                 wanted_bytes

@@ -221,7 +221,7 @@ impl Connection {
     /// Shows the node since when this connection has held memory without progress.
     fn report_stalls(&mut self, has_queue: bool) {
         let stalls = &mut self.stalls;
-        stalls.input.update(self.wire.input_bytes() > 0, self.now);
+        stalls.update_input(self.wire.input_bytes(), self.now);
         stalls.queue.update(has_queue, self.now);
         stalls.output.update(!self.wire.output.is_empty(), self.now);
         let progress = &self.mailbox.progress;

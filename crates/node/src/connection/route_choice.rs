@@ -154,7 +154,7 @@ impl RouteChoice {
         }
         self.in_flight.push_back(InFlight {
             tag,
-            topic: message.topic.clone(),
+            topic: message.topic.detached(),
             route,
             is_retained: message.retain,
             is_forwarded: route != Route::Direct && self.is_forwarded(message.qos),

@@ -82,12 +82,20 @@ impl Routing {
 impl Connection {
     /// Sends a message, or makes it the waiting one.
     pub(super) fn send_in_order(&mut self, mut accepted: Accepted) {
+        let has_waited = std::mem::take(&mut self.wire.unrouted_bytes) > 0;
         match self.open_route(&mut accepted) {
             Some(Route::Direct) => {
                 self.forward_to(accepted.routes, accepted.packet_id, accepted.message, None)
             }
             Some(route @ (Route::Log | Route::Relay)) => self.log(accepted, route),
-            None => self.routing.waiting = Some(Box::new(accepted)),
+            None => {
+                if !has_waited {
+                    // The message would keep the whole read buffer in memory.
+                    accepted.message = accepted.message.detached();
+                }
+                self.wire.unrouted_bytes = accepted.message.memory_bytes();
+                self.routing.waiting = Some(Box::new(accepted));
+            }
         }
     }
 

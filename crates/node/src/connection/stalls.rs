@@ -5,6 +5,8 @@
 
 use codec::Timestamp;
 
+use crate::delivery::budget::EXEMPT_STEP;
+
 /// One wait that holds memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stall {
@@ -30,8 +32,10 @@ impl Stall {
 /// The waits of one connection.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionStalls {
-    /// For the processing of input. Ends when a packet is processed.
+    /// For the processing of input. Ends when a packet is processed, or the input grows by a step.
     pub(super) input: Stall,
+    /// The size of the unprocessed input, in whole [`EXEMPT_STEP`]s.
+    input_steps: usize,
     /// For the chance to send a queued message. Ends when a message is sent.
     pub(super) queue: Stall,
     /// For space in the socket. Ends when the socket takes any bytes.
@@ -39,6 +43,16 @@ pub(super) struct ConnectionStalls {
 }
 
 impl ConnectionStalls {
+    /// Records the size of the unprocessed input. A steady upload makes progress, even if its packet is long.
+    pub(super) fn update_input(&mut self, bytes: usize, now: Timestamp) {
+        let steps = bytes / EXEMPT_STEP;
+        if steps > self.input_steps {
+            self.input.end();
+        }
+        self.input_steps = steps;
+        self.input.update(bytes > 0, now);
+    }
+
     /// Returns since when messages for the client have waited.
     pub(super) fn outgoing_since(&self) -> Option<Timestamp> {
         self.queue.since.into_iter().chain(self.output.since).min()
@@ -53,6 +67,19 @@ impl ConnectionStalls {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_whole_step_of_further_input_ends_a_stall() {
+        let [first, second, third] = [1, 2, 3].map(Timestamp::from_millis);
+        let mut stalls = ConnectionStalls::default();
+        stalls.update_input(EXEMPT_STEP, first);
+        stalls.update_input(2 * EXEMPT_STEP - 1, second);
+        assert_eq!(stalls.incoming_since(), Some(first));
+        stalls.update_input(2 * EXEMPT_STEP, third);
+        assert_eq!(stalls.incoming_since(), Some(third));
+        stalls.update_input(0, third);
+        assert_eq!(stalls.incoming_since(), None);
+    }
 
     #[test]
     fn progress_of_one_kind_does_not_hide_a_stall_of_another() {

@@ -21,6 +21,7 @@ use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{Announcement, AnnouncementSnapshot, LivePublish, NodeFence};
 use crate::delivery::budget::BufferBudget;
 use crate::delivery::former_wills::FormerWills;
+use crate::delivery::overfull;
 use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
 use crate::delivery::routes::{Announcements, RouteMap};
@@ -184,6 +185,18 @@ impl LocalIncarnation {
         let links = self.links.all();
         let (peer, _) = links.iter().find(|(_, link)| link.is_overfull())?;
         Some(*peer)
+    }
+
+    /// Returns whether the queue of any shard exceeds its limit.
+    pub(crate) fn has_full_shard(&self) -> bool {
+        self.proposers.iter().any(|queue| queue.excess_bytes() > 0)
+    }
+
+    /// Returns the shard that all publishers must wait for, regardless of their destination. `buffers_max`
+    /// is the node's limit for buffers.
+    pub(crate) fn overfull_shard(&self, buffers_max: usize) -> Option<ShardId> {
+        let excesses = self.proposers.iter().map(|queue| queue.excess_bytes());
+        overfull::fullest_shard(self.shards().zip(excesses), buffers_max)
     }
 
     /// Waits until the queue for `destination` is below its limit for this client.

@@ -10,7 +10,7 @@ use raft_store::CloseReason;
 use crate::base::{clock, ticks};
 use crate::delivery::backlog::STUCK_AFTER;
 use crate::delivery::budget::{LARGE_BYTES, cost};
-use crate::delivery::mailbox::Mail;
+use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::metrics::count;
 use crate::resources::Resources;
 
@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A connection that holds less than this is closed only if it has stalled, because a burst of messages puts
 /// that much into the buffers of healthy subscribers.
 const ACTIVE_HELD_BYTES_MIN: usize = 16 * 1024;
-/// A connection gets this long to take a message or to complete a packet, so that a slow link or a slow
+/// A connection gets this long to take a message or to continue a packet, so that a slow link or a slow
 /// handler is not taken for a stall.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
@@ -116,18 +116,12 @@ pub(crate) fn close_unacknowledging(resources: &Resources) {
             holders.push((clock::timestamp().since(since), bytes, mailbox));
         }
     }
-    let mut closed = 0_usize;
     let silence_min = if resources.overload.is_shortage_severe() {
         Duration::ZERO
     } else {
         STUCK_AFTER
     };
-    for mailbox in most_silent(holders, excess, silence_min) {
-        if !mailbox.is_closing() {
-            mailbox.push(Mail::Close(CloseReason::QueueFull));
-            closed += 1;
-        }
-    }
+    let closed = close(most_silent(holders, excess, silence_min));
     if closed > 0 {
         tracing::warn!(
             closed,
@@ -157,19 +151,25 @@ fn close_stalled_input(resources: &Resources) {
             holders.push((now.since(since), bytes, mailbox));
         }
     }
-    let mut closed = 0_usize;
-    for mailbox in most_silent(holders, excess, STALLED_AFTER) {
-        if !mailbox.is_closing() {
-            mailbox.push(Mail::Close(CloseReason::QueueFull));
-            closed += 1;
-        }
-    }
+    let closed = close(most_silent(holders, excess, STALLED_AFTER));
     if closed > 0 {
         tracing::warn!(
             closed,
             "memory is low; closing connections whose input has stalled"
         );
     }
+}
+
+/// Closes these connections, and returns how many of them were not closing already.
+fn close(mailboxes: Vec<Arc<Mailbox>>) -> usize {
+    let mut closed = 0;
+    for mailbox in mailboxes {
+        if !mailbox.is_closing() {
+            mailbox.push(Mail::Close(CloseReason::QueueFull));
+            closed += 1;
+        }
+    }
+    closed
 }
 
 /// Returns the connections to close in order to free `excess` bytes. Each of the `holders` has the time

@@ -65,6 +65,8 @@ pub struct Proposer<W> {
     queue: Mutex<Queue<W>>,
     /// The waiters of deferred messages, by the number of their fan-out.
     deferred: Mutex<BTreeMap<u64, W>>,
+    /// The bytes by which the queue exceeds its limit. Every connection reads this, without the lock.
+    excess_bytes: AtomicUsize,
     /// The queued weight at which the driver is notified.
     enough: AtomicUsize,
     /// Wakes the driver when the first command is queued, or enough for a batch.
@@ -122,6 +124,7 @@ impl<W: Waiter> Proposer<W> {
                 serial_commit_time: None,
             }),
             deferred: Mutex::default(),
+            excess_bytes: AtomicUsize::new(0),
             enough: AtomicUsize::new(1),
             submitted: Notify::new(),
             answered: Notify::new(),
@@ -143,6 +146,7 @@ impl<W: Waiter> Proposer<W> {
             let mut queue = self.lock();
             let before = queue.core.waiting_weight();
             queue.core.submit(bytes, command.row_bytes(), waiter);
+            self.update_excess(&queue);
             let is_earlier = queue.due.is_none_or(|earliest| due < earliest);
             if is_earlier {
                 queue.due = Some(due);
@@ -182,6 +186,17 @@ impl<W: Waiter> Proposer<W> {
     /// Returns whether the queue of this stream has reached its limit.
     pub fn is_full(&self) -> bool {
         self.lock().core.waiting_bytes() >= WAITING_BYTES_MAX
+    }
+
+    /// Returns the bytes by which the queue exceeds its limit. Each connection can add one command to a
+    /// full queue before that connection pauses.
+    pub fn excess_bytes(&self) -> usize {
+        self.excess_bytes.load(Ordering::Relaxed)
+    }
+
+    fn update_excess(&self, queue: &Queue<W>) {
+        let excess = queue.core.waiting_bytes().saturating_sub(WAITING_BYTES_MAX);
+        self.excess_bytes.store(excess, Ordering::Relaxed);
     }
 
     /// Returns whether every command has received its response.
@@ -315,6 +330,7 @@ impl<W: Waiter> Proposer<W> {
                 if wait.is_none()
                     && let Some(batch) = queue.next_batch(pace.depth)
                 {
+                    self.update_excess(&queue);
                     return batch;
                 }
                 wait.filter(|_| queue.core.waiting_weight() > 0)

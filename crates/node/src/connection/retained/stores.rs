@@ -26,7 +26,7 @@ impl Connection {
         self.storing.begin(StoringPublish {
             tag,
             packet_id,
-            message,
+            message: message.detached(),
             since: self.arrived,
             stored: None,
             rejected_after: Vec::new(),

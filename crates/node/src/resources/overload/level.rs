@@ -166,6 +166,13 @@ mod tests {
     }
 
     #[test]
+    fn memory_is_near_its_limit_from_75_percent() {
+        let thresholds = Thresholds::new(Some(8_000), Some(10_000));
+        assert!(!thresholds.is_near(5_999));
+        assert!(thresholds.is_near(6_000));
+    }
+
+    #[test]
     fn a_level_lasts_until_clearly_less_is_used() {
         let samples = [
             (999, Normal),
