@@ -75,6 +75,9 @@ const WILL_GROUPS_REMAINDER: u64 = 3;
 /// Selects the seeds whose large messages go to many clients that do not read.
 const UNREAD_BROADCAST_EVERY: u64 = 12;
 const UNREAD_BROADCAST_REMAINDER: u64 = 11;
+/// Selects the seeds whose large messages come from many clients at once.
+const REPORTS_EVERY: u64 = 12;
+const REPORTS_REMAINDER: u64 = 2;
 /// The parts of a message that can be large.
 const MESSAGE_PARTS: [Dimension; 4] = [
     D::TopicLength,
@@ -130,6 +133,11 @@ pub(crate) fn workload(seed: u64) -> Workload {
             ..style
         };
     }
+    // Every large part also meets the clients that each publish such a message at the same time.
+    if has_large_messages && seed % REPORTS_EVERY == REPORTS_REMAINDER {
+        sizes.retain(|dimension, _| MESSAGE_PARTS.contains(dimension));
+        sizes.insert(D::Reporters, maximum(D::Reporters, random));
+    }
     let mut workload = Workload { sizes, style };
     shrink(&mut workload, random);
     workload
@@ -152,7 +160,7 @@ fn maximum(dimension: Dimension, random: &mut Random) -> usize {
         D::FilterLevels | D::TopicLevels => 64,
         D::UsernameLength | D::Reconnects | D::WillGroups | D::AclGroups => 1_000,
         D::UserProperties => 1_024,
-        D::Clients | D::Bans | D::DeclaredGroups => 5_000,
+        D::Clients | D::Reporters | D::Bans | D::DeclaredGroups => 5_000,
         // Leaves room for a subscriber's other filters.
         D::Filters | D::Overlap => 9_990,
         D::Messages | D::RetainedTopics => 20_000,
@@ -281,11 +289,18 @@ mod tests {
     }
 
     #[test]
+    fn large_payloads_meet_thousands_of_clients_that_publish_together() {
+        let is_burst =
+            |it: Workload| it.size(D::PayloadSize) >= 15_000 && it.size(D::Reporters) >= 2_500;
+        assert!((0..1_000).map(workload).any(is_burst));
+    }
+
+    #[test]
     fn a_few_hundred_seeds_draw_every_dimension() {
         let drawn = (0..300).flat_map(|seed| workload(seed).sizes.into_keys());
         let all = all_dimensions()
             .into_iter()
-            .chain([D::WillGroups, D::AclGroups]);
+            .chain([D::WillGroups, D::AclGroups, D::Reporters]);
         assert_eq!(BTreeSet::from_iter(drawn), BTreeSet::from_iter(all));
     }
 }

@@ -106,6 +106,7 @@ fn a_workload_that_is_small_in_every_dimension_is_accepted_and_delivered() {
         },
     };
     workload.sizes.insert(Dimension::Messages, 300);
+    workload.sizes.insert(Dimension::Reporters, FACTOR);
     let outcome = run::run(&workload, slowdown(), Duration::MAX);
     assert_eq!(outcome.rejections, 0, "{}", outcome.steps);
     let expected = workload.input().deliveries;

@@ -188,6 +188,15 @@ pub(crate) fn retained(workload: &Workload) -> impl Iterator<Item = Bytes> {
     })
 }
 
+/// The retained message of one reporter, which no subscriber receives.
+pub(crate) fn report(workload: &Workload, reporter: usize) -> Bytes {
+    let mut message = message(workload);
+    message.retain = true;
+    let topic = topic_below(workload, "report", reporter);
+    message.topic = topic.as_str().try_into().unwrap();
+    publish(&message, 0, TopicForm::Name)
+}
+
 /// The PUBLISH packets for the subscribers, which take turns.
 pub(crate) fn messages(workload: &Workload) -> impl Iterator<Item = Bytes> {
     let mut message = message(workload);

@@ -110,6 +110,9 @@ async fn play(clients: &Clients<'_>, operator: &Operator<'_>) {
         let retain = clients.publish(packets::retained(workload).take(stored));
         meter.step("retain", retain).await;
     }
+    if workload.has(D::Reporters) {
+        meter.step("report", clients.report_together()).await;
+    }
     let subscribers = RefCell::new(Vec::new());
     let subscribe = clients.each(async |number| {
         let connection = clients.subscriber(number).await;
@@ -201,6 +204,21 @@ impl<'a> Clients<'a> {
     async fn publish(&self, packets: impl Iterator<Item = bytes::Bytes>) {
         let options = packets::client(self.workload, "publisher", 0);
         self.open(options).await.send(packets).await;
+    }
+
+    /// Connects all reporters, and then lets them publish at the same time.
+    async fn report_together(&self) {
+        let mut reports = Vec::new();
+        for number in 0..self.workload.size(D::Reporters) {
+            let options = packets::client(self.workload, "reporter", number);
+            let mut connection = self.open(options).await;
+            let packet = packets::report(self.workload, number);
+            reports.push(async move {
+                connection.send([packet]).await;
+                connection
+            });
+        }
+        futures::future::join_all(reports).await;
     }
 
     async fn end_session(&self, number: usize) {

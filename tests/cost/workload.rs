@@ -11,8 +11,10 @@ pub(crate) const FACTOR: usize = 10;
 /// A quantity that a client or an API caller controls. Lengths and sizes are in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dimension {
-    /// Subscribers; there is always one publisher.
+    /// Subscribers. One publisher sends all their messages.
     Clients,
+    /// Further clients, which all publish one retained message at the same time.
+    Reporters,
     /// The number of times that each subscriber connects again.
     Reconnects,
     ClientIdLength,
@@ -254,7 +256,20 @@ impl Workload {
             retained_topic_bytes: size(D::RetainedTopics) * topic,
             message_bytes,
         };
-        self.add_observer(input, will)
+        self.add_reporters(self.add_observer(input, will), topic)
+    }
+
+    /// Adds the connections of the reporters, and their messages with topics of `topic_bytes`.
+    fn add_reporters(&self, mut input: Input, topic_bytes: f64) -> Input {
+        let reporters = self.size(Dimension::Reporters) as f64;
+        input.clients += reporters;
+        input.connects += reporters;
+        input.messages += reporters;
+        input.records += reporters;
+        input.message_parts += reporters * self.user_properties() as f64;
+        input.sent_bytes += reporters * input.message_bytes;
+        input.retained_topic_bytes += reporters * topic_bytes;
+        input
     }
 
     /// Adds the subscriptions of the observer, and the wills of `will_bytes` that it receives.

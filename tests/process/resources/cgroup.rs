@@ -1,6 +1,7 @@
 //! A cluster whose nodes each have a real memory limit rejects what would exceed it, loses nothing
 //! that it acknowledged, and recovers without an operator (G9).
 
+mod bursts;
 mod clients;
 mod connecting;
 mod groups;

@@ -126,6 +126,29 @@ async fn large_aliases_cannot_grow_while_memory_is_short() {
 }
 
 #[tokio::test]
+async fn a_steady_upload_outlasts_stalled_ones_in_a_shortage() {
+    let name = "a_steady_upload_outlasts_stalled_ones_in_a_shortage";
+    let mut cluster = Cluster::start(name, single()).await;
+    let mut steady = connect(&cluster, "steady").await;
+    // Their aliases keep the exempt input above the limit, so that every stalled client is closed.
+    let definition = |alias| wire::encode(&defining(alias, 500, Qos::AtMostOnce), VERSION);
+    let definitions: Vec<u8> = (1..=16).flat_map(definition).collect();
+    let _holders = send_from_each(&cluster, &definitions).await;
+    let mut stalled = connect(&cluster, "stalled").await;
+    set_shortage(&mut cluster, true).await;
+
+    assert!(stalled.write(&unfinished_packet()).await);
+    let publish = message("t", Qos::AtLeastOnce, 1, Bytes::from(vec![b'x'; 15_000]));
+    let packet = wire::encode(&Packet::Publish(publish), VERSION);
+    for tenth in packet.chunks(packet.len().div_ceil(10)) {
+        let_pass(UNTIL_STALLED / 7).await;
+        assert!(steady.write(tenth).await);
+    }
+    assert!(matches!(steady.recv().await, Some(Packet::Puback(_))));
+    assert!(matches!(stalled.recv().await, Some(Packet::Disconnect(_))));
+}
+
+#[tokio::test]
 async fn the_broker_defines_no_alias_while_memory_is_short() {
     let name = "the_broker_defines_no_alias_while_memory_is_short";
     let mut cluster = Cluster::start(name, single()).await;
