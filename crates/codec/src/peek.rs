@@ -79,6 +79,14 @@ impl<'a> Peek<'a> {
         self.0.len().checked_sub(self.following()?.0.len())
     }
 
+    /// Returns the Remaining Length, or `None` if it is incomplete or malformed.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn remaining_length(self) -> Option<usize> {
+        let length = read_variable_byte_integer(self.0.get(1..)?).ok()??;
+        usize::try_from(length.value).ok()
+    }
+
     fn publish_flags(self) -> Option<u8> {
         let first = self.0.first()?;
         (self.packet_type() == Some(PacketType::Publish)).then_some(first & 0x0F)
@@ -117,6 +125,13 @@ mod tests {
             assert_eq!(Peek::new(&publish[..length]).publish_topic(), expected);
         }
         assert_eq!(Peek::new(&[0x82, 3, 0, 1, b'a']).publish_topic(), None);
+    }
+
+    #[test]
+    fn the_remaining_length_is_known_before_the_rest_arrives() {
+        let header = [0x30, 0x80, 0x01];
+        let lengths = [0, 1, 2, 3].map(|end| Peek::new(&header[..end]).remaining_length());
+        assert_eq!(lengths, [None, None, None, Some(128)]);
     }
 
     #[test]

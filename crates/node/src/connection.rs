@@ -53,6 +53,7 @@ mod subscribe;
 mod takeover;
 mod topic_aliases;
 mod wire;
+mod write_turn;
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -353,6 +354,7 @@ impl Connection {
                     None => return Err(End::malformed(&error, self.client.version)),
                 },
             }
+            self.gate.write_turn.end_packet();
             let now = Instant::now();
             self.input_allowance.spend(now - step_started);
             step_started = now;

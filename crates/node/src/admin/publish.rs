@@ -215,6 +215,7 @@ async fn forward(
         .map_err(|error| Problem::unavailable(format!("invalid internal client ID: {error}")))?;
     broker.cluster.stamp(&mut message, &publisher, || None);
     let message = &message;
+    wait_for_turn(local, message).await?;
     let route = || local.routes.route(&publisher, message);
     // Routing advances the rotation of a shared subscription, so the result is reused.
     let mut routes = None;
@@ -269,6 +270,21 @@ async fn forward(
         )
         .code(ProblemCode::UnknownOutcome)),
     }
+}
+
+/// Waits behind the clients that are paused by the write budget, unless the message reaches no shard.
+async fn wait_for_turn(local: &LocalIncarnation, message: &Message) -> Result<(), Problem> {
+    let may_reach_shard = message.retain || message.qos != Qos::AtMostOnce;
+    if !may_reach_shard || !local.writes.is_congested() {
+        return Ok(());
+    }
+    let turn = local.writes.join(message.memory_bytes(), message.qos);
+    timeout(DELIVERY_TIMEOUT, turn.wait()).await.map_err(|_| {
+        Problem::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            "the message was not published: the cluster is still writing earlier messages; retry later",
+        )
+    })
 }
 
 async fn store(

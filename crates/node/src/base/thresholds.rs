@@ -57,10 +57,12 @@ pub(crate) enum Threshold {
     DiskShareBytes,
     /// A bound on the messages in flight to persistent sessions that applies even if memory is plentiful.
     InFlightMessages,
+    /// The largest write budget, regardless of `limits.buffers_max_bytes`.
+    WriteBudgetBytes,
 }
 
 /// The name and default of each threshold.
-const TABLE: [(Threshold, &str, usize); 21] = [
+const TABLE: [(Threshold, &str, usize); 22] = [
     (Threshold::BroadcastRecipients, "broadcast_recipients", 256),
     (Threshold::TurnRecipients, "turn_recipients", 12),
     (Threshold::PassMessages, "pass_messages", 16),
@@ -88,6 +90,11 @@ const TABLE: [(Threshold, &str, usize); 21] = [
     (
         Threshold::InFlightMessages,
         "in_flight_messages",
+        usize::MAX,
+    ),
+    (
+        Threshold::WriteBudgetBytes,
+        "write_budget_bytes",
         usize::MAX,
     ),
 ];

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 
 use codec::{ClientId, TopicName};
 use liveness::{Change, Seen};
@@ -10,8 +11,10 @@ use parking_lot::Mutex;
 use raft_store::{Machine, ShardId, Shards};
 use tokio::time::Instant;
 
+use crate::cluster::Cluster;
 use crate::delivery::newest::Key;
 use crate::delivery::routes::RouteMap;
+use crate::delivery::write_budget::WriteBudget;
 
 /// A publisher looks for its rejection within a few commits, in which far fewer occur.
 const REJECTIONS_MAX: NonZeroUsize = NonZeroUsize::new(65_536).expect("not 0");
@@ -69,6 +72,16 @@ pub(crate) async fn forwarded(
     }
     routes.has_seen(&applied).await;
     applied
+}
+
+/// Releases the charges of committed messages once the other shards have taken their copies. Never returns.
+pub(crate) async fn release_forwarded(cluster: Arc<Cluster>, writes: Arc<WriteBudget>) {
+    loop {
+        let charge = writes.next_committed().await;
+        let sources = (0..cluster.shards.count()).map(ShardId).collect();
+        taken(&cluster.shards, &cluster.dispatch.routes, sources).await;
+        drop(charge);
+    }
 }
 
 /// Waits until the other shards have taken the items that are now in the outboxes of `sources`.

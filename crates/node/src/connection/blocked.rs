@@ -9,6 +9,7 @@ use crate::connection::order::EarlierMessages;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::session_store::SessionStore;
 use crate::connection::wire::{INPUT_BYTES_FULL_MAX, READ_BYTES_MAX};
+use crate::connection::write_turn::WriteTurn;
 use crate::delivery::connect_order::Ticket;
 use crate::delivery::former_wills::FormerWillsDelivered;
 use crate::delivery::incarnation::Destination;
@@ -34,6 +35,8 @@ pub(super) struct Gate {
     pub(super) earlier_messages: EarlierMessages,
     /// The destination that was full when this connection last added to it.
     pub(super) waits_for: Option<Destination>,
+    /// The next packet's place in the queue of the write budget.
+    pub(super) write_turn: WriteTurn,
     /// Per-client rate limits; `None` if unlimited.
     pub(super) rates: Option<Box<ClientRates>>,
     /// Makes later CONNECTs of this client wait until the packets that arrived with this CONNECT, or
@@ -52,6 +55,7 @@ impl Blocked {
     fn threshold(self) -> Option<Threshold> {
         match self {
             Self::Output => Some(Threshold::OutputBytes),
+            Self::Writes => Some(Threshold::WriteBudgetBytes),
             Self::Outbox => Some(Threshold::OutboxBytes),
             Self::Queue(Destination::Peer(_)) => Some(Threshold::PeerQueueBytes),
             Self::Queue(Destination::Shard(_) | Destination::Subscribers(_))
@@ -77,7 +81,7 @@ impl Blocked {
             Self::Resuming => "resuming",
             Self::Subscribing | Self::Subscribes => "subscribes",
             Self::InFlight => "in_flight",
-            Self::Queue(Destination::Shard(_)) => "shard",
+            Self::Queue(Destination::Shard(_)) | Self::Writes => "shard",
             Self::Queue(Destination::Peer(_)) => "peer",
             Self::Queue(Destination::Subscribers(_)) => "subscribers",
             Self::Outbox => "outbox",
@@ -156,6 +160,9 @@ impl Connection {
             .flatten();
         let is_limited = limited.is_some();
         let blocked = waiting.or(limited);
+        if blocked.is_some_and(|reason| reason != Blocked::Writes) {
+            self.gate.write_turn.leave_queue();
+        }
         Reading {
             blocked,
             polls: (waiting.is_some() && is_limited)
@@ -172,6 +179,8 @@ impl Connection {
             has_work: match (waiting, limited) {
                 _ if self.gate.awaits_turn => false,
                 (Some(_), _) | (None, Some(Blocked::Rate(_))) => false,
+                // The turn ends at once if the socket has no more of the packet.
+                (None, _) if self.gate.write_turn.is_queued() => true,
                 (None, _) => !self.gate.is_packet_incomplete && !self.mailbox.is_closing(),
             },
         }
@@ -245,6 +254,8 @@ impl Connection {
             self.cancel_permit();
         } else if self.awaits_permit() {
             return Some(Blocked::Subscribes);
+        } else if self.awaits_write_turn() {
+            return Some(Blocked::Writes);
         }
         blocked
     }
@@ -262,6 +273,7 @@ impl Connection {
             | Blocked::Resuming
             | Blocked::Subscribing
             | Blocked::Subscribes
+            | Blocked::Writes
             | Blocked::Outbox
             | Blocked::Rate(_)
             | Blocked::Buffers
@@ -321,11 +333,6 @@ impl Connection {
 
     /// Returns the full queue that stops every packet, and the one that stops only a PUBLISH.
     fn full_destinations(&mut self) -> (Option<Destination>, Option<Destination>) {
-        let buffers_max = self.broker.resources.pressure.budget.max();
-        let shard = self
-            .local
-            .overfull_shard(buffers_max)
-            .map(Destination::Shard);
         let (local, gate) = (&self.local, &mut self.gate);
         gate.waits_for
             .take_if(|destination| !local.is_full(*destination, &self.client.client_id));
@@ -341,7 +348,7 @@ impl Connection {
         let peer = local.overfull_peer().map(Destination::Peer);
         match gate.waits_for {
             Some(Destination::Shard(_) | Destination::Peer(_)) => (gate.waits_for, None),
-            Some(Destination::Subscribers(_)) | None => (peer, gate.waits_for.or(shard)),
+            Some(Destination::Subscribers(_)) | None => (peer, gate.waits_for),
         }
     }
 }

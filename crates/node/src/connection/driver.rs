@@ -20,6 +20,7 @@ use crate::connection::client::Client;
 use crate::connection::end::End;
 use crate::connection::intake::Blocked;
 use crate::connection::retained::ReadWait;
+use crate::connection::write_turn::WriteTurn;
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::with_deferred_wakeups;
 use crate::metrics::causes::CloseCause;
@@ -74,6 +75,10 @@ impl Connection {
                 let event = pin!(self.next_event(&reading, held, can_continue, timer.as_mut()));
                 noting_wait(event).await
             };
+            let wants_rest = reading.blocked.is_none() && self.gate.is_packet_incomplete;
+            if has_waited && wants_rest && self.gate.write_turn.is_queued() {
+                self.gate.write_turn = WriteTurn::Uploading;
+            }
             if has_waited && !can_continue {
                 self.input_allowance.renew();
                 self.read_allowance.renew();
@@ -110,10 +115,10 @@ impl Connection {
             ..
         } = self;
         // Thousands of idle connections have started their reads before the budget became tight, or
-        // the queue of a shard became full. Each connection keeps what it has read while it waits.
-        let (budget, queues) = (wire.share.budget(), &**local);
+        // the write budget was used up. Each connection keeps what it has read while it waits.
+        let (budget, writes) = (wire.share.budget(), &*local.writes);
         let read_bytes_max = move || {
-            if budget.is_tight() || queues.has_full_shard() {
+            if budget.is_tight() || writes.is_congested() {
                 small_bytes
             } else {
                 wanted_bytes

@@ -48,10 +48,12 @@ pub(super) enum Blocked {
     /// oldest. A slow subscriber, which may be this client, delays that until it makes progress or is
     /// found to be stuck (`delivery/backlog.rs`).
     InFlight,
-    /// A queue that the connection adds to is full, or any queue is far beyond its limit. Ends when its shard
-    /// or peer takes from it, or the peer is declared down.
-    /// The queue for subscribers shrinks like [`Self::InFlight`].
+    /// A queue that the connection adds to is full. Ends when its shard or peer takes from it, or the peer
+    /// is declared down. The queue for subscribers shrinks like [`Self::InFlight`].
     Queue(Destination),
+    /// The node's write budget is used up, and the next PUBLISH may reach a shard. Ends when the shards have
+    /// committed earlier messages, and the publishers that have waited longer have had their turns.
+    Writes,
     /// A shard's outbox or its pending fan-outs are full. Ends when the leader has forwarded them.
     Outbox,
     /// A rate limit applies. Ends at this time.

@@ -93,6 +93,7 @@ impl Connection {
                 message,
                 routes,
                 receipts: None,
+                charge: None,
             });
         }
         Ok(())

@@ -18,6 +18,7 @@ use crate::delivery::mailbox::Mail;
 use crate::delivery::newest::Key;
 use crate::delivery::peer_stream::Sent;
 use crate::delivery::routes::Routes;
+use crate::delivery::write_budget::Charge;
 
 /// How long a logged message waits for a peer to receive messages on other topics. MQTT does not require
 /// that order, so a silent node pauses a gateway only once and briefly.
@@ -52,6 +53,8 @@ pub(super) struct Accepted {
     pub(super) routes: Routes,
     /// Set once the message waits for nothing else.
     pub(super) receipts: Option<Vec<Receipt>>,
+    /// Set while the message waits. It has had its turn, so it takes its part of the write budget.
+    pub(super) charge: Option<Charge>,
 }
 
 /// A live message that a peer must receive before the next one is logged.
@@ -82,18 +85,21 @@ impl Routing {
 impl Connection {
     /// Sends a message, or makes it the waiting one.
     pub(super) fn send_in_order(&mut self, mut accepted: Accepted) {
-        let has_waited = std::mem::take(&mut self.wire.unrouted_bytes) > 0;
+        // The charge lasts until the commands of the message have taken its place.
+        let charge = accepted.charge.take();
         match self.open_route(&mut accepted) {
             Some(Route::Direct) => {
                 self.forward_to(accepted.routes, accepted.packet_id, accepted.message, None)
             }
             Some(route @ (Route::Log | Route::Relay)) => self.log(accepted, route),
             None => {
-                if !has_waited {
+                if charge.is_some() {
+                    accepted.charge = charge;
+                } else {
                     // The message would keep the whole read buffer in memory.
                     accepted.message = accepted.message.detached();
+                    accepted.charge = Some(self.local.writes.charge_waiting(&accepted.message));
                 }
-                self.wire.unrouted_bytes = accepted.message.memory_bytes();
                 self.routing.waiting = Some(Box::new(accepted));
             }
         }

@@ -113,8 +113,6 @@ pub(super) struct Wire {
     pub(super) last_bytes: Instant,
     /// The memory of the client's Topic Aliases.
     pub(super) alias_bytes: usize,
-    /// The memory of a message that has left `input`, and waits for earlier messages before it is routed.
-    pub(super) unrouted_bytes: usize,
     /// Whether the client's CONNECT has been accepted. Until then, no input is exempt from the budget.
     pub(super) is_accepted: bool,
     /// The buffers' share of the node's buffer budget.
@@ -139,7 +137,6 @@ impl Wire {
             last_packet: Instant::now(),
             last_bytes: Instant::now(),
             alias_bytes: 0,
-            unrouted_bytes: 0,
             is_accepted: false,
             share: Share::new(budget),
         }
@@ -149,7 +146,7 @@ impl Wire {
     /// content, which is charged only once.
     pub(super) fn count(&mut self) -> usize {
         let input_bytes = self.input_bytes();
-        let is_short = self.is_accepted && self.packet_bytes() < INPUT_BYTES_FULL_MAX;
+        let is_short = self.is_accepted && self.input.len() < INPUT_BYTES_FULL_MAX;
         let (counted, exempt) = if is_short {
             (0, input_bytes)
         } else {
@@ -164,12 +161,7 @@ impl Wire {
 
     /// Returns the memory of the unprocessed input.
     pub(super) fn input_bytes(&self) -> usize {
-        self.packet_bytes().saturating_add(self.tls_input.bytes())
-    }
-
-    /// Returns the memory of the unprocessed input, without the part that TLS holds.
-    fn packet_bytes(&self) -> usize {
-        self.input.len().saturating_add(self.unrouted_bytes)
+        self.input.len().saturating_add(self.tls_input.bytes())
     }
 
     /// Returns the bytes by which the unprocessed input and the aliases have grown since the last call, or 0

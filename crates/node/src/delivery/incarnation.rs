@@ -21,12 +21,12 @@ use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{Announcement, AnnouncementSnapshot, LivePublish, NodeFence};
 use crate::delivery::budget::BufferBudget;
 use crate::delivery::former_wills::FormerWills;
-use crate::delivery::overfull;
 use crate::delivery::peer_streams::Links;
 use crate::delivery::registry::Registry;
 use crate::delivery::routes::{Announcements, RouteMap};
 use crate::delivery::seen::AwaitingSeen;
-use crate::delivery::waiter::CommandWaiter;
+use crate::delivery::waiter::{CommandWaiter, Proposed};
+use crate::delivery::write_budget::WriteBudget;
 
 /// A queue for a connection's commands and messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,9 @@ pub(crate) struct LocalIncarnation {
     /// Cluster name, sent when a stream to a peer is opened.
     cluster: String,
     dialer: Dialer,
-    proposers: Vec<Arc<Proposer<CommandWaiter>>>,
+    proposers: Vec<Arc<Proposer<Proposed>>>,
+    /// Bounds the messages in the proposers and on their way between shards.
+    pub(crate) writes: Arc<WriteBudget>,
     announcer: Mutex<Announcer>,
     /// Connections waiting for their subscriptions to become visible.
     pub(crate) awaiting_seen: AwaitingSeen,
@@ -102,6 +104,7 @@ impl LocalIncarnation {
             cluster: cluster.to_owned(),
             dialer: forwarder.dialer().clone(),
             proposers,
+            writes: WriteBudget::new(budget, shards),
             announcer: Mutex::new(Announcer::default()),
             awaiting_seen: AwaitingSeen::default(),
             former_wills: FormerWills::default(),
@@ -149,7 +152,7 @@ impl LocalIncarnation {
     }
 
     /// Returns the command stream to a shard.
-    pub(crate) fn proposer(&self, shard: ShardId) -> Option<&Arc<Proposer<CommandWaiter>>> {
+    pub(crate) fn proposer(&self, shard: ShardId) -> Option<&Arc<Proposer<Proposed>>> {
         self.proposers.get(usize::from(shard.0))
     }
 
@@ -187,18 +190,6 @@ impl LocalIncarnation {
         Some(*peer)
     }
 
-    /// Returns whether the queue of any shard exceeds its limit.
-    pub(crate) fn has_full_shard(&self) -> bool {
-        self.proposers.iter().any(|queue| queue.excess_bytes() > 0)
-    }
-
-    /// Returns the shard that all publishers must wait for, regardless of their destination. `buffers_max`
-    /// is the node's limit for buffers.
-    pub(crate) fn overfull_shard(&self, buffers_max: usize) -> Option<ShardId> {
-        let excesses = self.proposers.iter().map(|queue| queue.excess_bytes());
-        overfull::fullest_shard(self.shards().zip(excesses), buffers_max)
-    }
-
     /// Waits until the queue for `destination` is below its limit for this client.
     pub(crate) async fn ready(&self, destination: Destination, client_id: &ClientId) {
         match destination {
@@ -225,9 +216,7 @@ impl LocalIncarnation {
 
     /// Proposes a command in a shard; `waiter` gets the response.
     pub(crate) fn propose(&self, shard: ShardId, command: &Command, waiter: CommandWaiter) {
-        if let Some(proposer) = self.proposer(shard) {
-            proposer.propose(command, waiter);
-        }
+        self.propose_delayed(Duration::ZERO, shard, command, waiter);
     }
 
     /// Proposes a command that may be delayed by up to `max_delay` to share a batch with others.
@@ -239,7 +228,8 @@ impl LocalIncarnation {
         waiter: CommandWaiter,
     ) {
         if let Some(proposer) = self.proposer(shard) {
-            proposer.propose_delayed(max_delay, command, waiter);
+            let charge = self.writes.charge_command(command, shard);
+            proposer.propose_delayed(max_delay, command, Proposed { waiter, charge });
         }
     }
 

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::receipt_window::Room;
 use crate::delivery::shared::{Claim, ShardOffer};
+use crate::delivery::write_budget::Charge;
 
 /// Waits for the response to a command.
 #[derive(Debug)]
@@ -51,7 +52,7 @@ impl Waiter for CommandWaiter {
         }
     }
 
-    fn deferred(&self) {
+    fn deferred(&mut self) {
         if let Self::Connection { mailbox, tag, .. } = self {
             mailbox.push(Mail::Held { tag: *tag });
         }
@@ -74,6 +75,31 @@ impl CommandWaiter {
             Self::Connection { since, .. } => *since,
             Self::Shared(_) | Self::Claim(_) | Self::Task(_) | Self::None => None,
         }
+    }
+}
+
+/// A command that its shard has yet to commit.
+#[derive(Debug)]
+pub(crate) struct Proposed {
+    pub(crate) waiter: CommandWaiter,
+    /// The part of the write budget that the command's message takes.
+    pub(crate) charge: Option<Charge>,
+}
+
+impl Waiter for Proposed {
+    fn answered(self, index: u64, response: Response) {
+        drop(self.charge);
+        self.waiter.answered(index, response);
+    }
+
+    /// Pending fan-outs have a bound of their own.
+    fn deferred(&mut self) {
+        self.charge = None;
+        self.waiter.deferred();
+    }
+
+    fn fanned_out(self, index: u64, rejected: bool) {
+        self.waiter.fanned_out(index, rejected);
     }
 }
 

@@ -15,11 +15,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::base::ticks;
 use crate::cluster::Cluster;
 use crate::delivery::waiter::CommandWaiter;
+use crate::delivery::write_budget::budget_bytes;
 
 /// Maximum number of items in a batch.
 const ITEMS_MAX: usize = 512;
-/// Size limit of a batch, which one message may exceed.
-const BYTES_MAX: usize = 1024 * 1024;
+/// The memory of an item in a batch beyond its message.
+const ITEM_BYTES: usize = 256;
+/// The range of the size limit of a batch. One message may exceed that limit.
+const BATCH_BYTES_MIN: usize = 8 * 1024;
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Delay before a failed batch is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long taken items may stay in the outbox. Trimming costs a command, and nothing waits for it.
@@ -90,7 +94,9 @@ impl Drain {
         };
         let to = OutboxTarget::Shard(self.target);
         let settled = replica.with_machine(|machine| machine.outbox_settled(to));
-        let items = replica.outbox_items(to, self.taken, ITEMS_MAX, BYTES_MAX);
+        let buffers_max = usize::try_from(cluster.limits().buffers_max_bytes).unwrap_or(usize::MAX);
+        let (items_max, bytes_max) = batch_limits(buffers_max, cluster.shards.count());
+        let items = replica.outbox_items(to, self.taken, items_max, bytes_max);
         let Some((first, _)) = items.front() else {
             return false;
         };
@@ -156,6 +162,14 @@ impl Drain {
     }
 }
 
+/// Returns the most items and bytes in a batch. Every pair of shards has a batch in flight, and together those
+/// batches should fit into the write budget, although they also carry wills, which are not charged to it.
+fn batch_limits(buffers_max: usize, shards: u16) -> (usize, usize) {
+    let pairs = usize::from(shards) * usize::from(shards.saturating_sub(1));
+    let bytes = (budget_bytes(buffers_max) / pairs.max(1)).clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
+    (ITEMS_MAX.min(bytes / ITEM_BYTES), bytes)
+}
+
 /// Returns `NodeDown` commands for incarnations that have ended in the source but not in the
 /// target. They precede the items, so a message that such an incarnation still has in flight cannot
 /// follow its client's later ones (G4).
@@ -201,5 +215,19 @@ pub(crate) async fn report_taken(cluster: Arc<Cluster>) {
             };
             local.propose(shard, &command, CommandWaiter::None);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_shrink_with_the_pairs_of_shards_on_a_small_node() {
+        let limits = |buffers_mib: usize, shards| batch_limits(buffers_mib << 20, shards);
+        assert_eq!(limits(256, 4), (512, 1 << 20));
+        assert_eq!(limits(16, 2), (512, 1 << 20));
+        assert_eq!(limits(16, 16), (136, 34_952));
+        assert_eq!(limits(16, 256), (32, 8 << 10));
     }
 }

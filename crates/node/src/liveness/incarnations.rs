@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::clock;
 use crate::base::node_list::listed;
+use crate::cluster::forwarding::release_forwarded;
 use crate::cluster::health::Check;
 use crate::cluster::{Cluster, Reminder, former_wills, migration};
 use crate::delivery::incarnation::LocalIncarnation;
@@ -55,6 +56,10 @@ pub(crate) async fn run(monitor: Arc<Monitor>) {
         local.tasks.spawn(former_wills::release(
             Arc::clone(&monitor.cluster),
             Arc::clone(&local),
+        ));
+        local.spawn_until_ended(release_forwarded(
+            Arc::clone(&monitor.cluster),
+            Arc::clone(&local.writes),
         ));
         local.begin_announcing();
         for (peer, incarnation) in monitor.cluster.live_nodes() {

@@ -44,7 +44,7 @@ pub trait Waiter: Send + 'static {
 
     /// Reports, in place of [`Self::answered`], that the command's message is stored and that steps
     /// deliver it. [`Self::fanned_out`] follows.
-    fn deferred(&self) {}
+    fn deferred(&mut self) {}
 
     /// Reports that a deferred message has reached all sessions, and whether a full queue rejected
     /// it. Later commands of the stream may have had their responses.
@@ -65,8 +65,6 @@ pub struct Proposer<W> {
     queue: Mutex<Queue<W>>,
     /// The waiters of deferred messages, by the number of their fan-out.
     deferred: Mutex<BTreeMap<u64, W>>,
-    /// The bytes by which the queue exceeds its limit. Every connection reads this, without the lock.
-    excess_bytes: AtomicUsize,
     /// The queued weight at which the driver is notified.
     enough: AtomicUsize,
     /// Wakes the driver when the first command is queued, or enough for a batch.
@@ -124,7 +122,6 @@ impl<W: Waiter> Proposer<W> {
                 serial_commit_time: None,
             }),
             deferred: Mutex::default(),
-            excess_bytes: AtomicUsize::new(0),
             enough: AtomicUsize::new(1),
             submitted: Notify::new(),
             answered: Notify::new(),
@@ -146,7 +143,6 @@ impl<W: Waiter> Proposer<W> {
             let mut queue = self.lock();
             let before = queue.core.waiting_weight();
             queue.core.submit(bytes, command.row_bytes(), waiter);
-            self.update_excess(&queue);
             let is_earlier = queue.due.is_none_or(|earliest| due < earliest);
             if is_earlier {
                 queue.due = Some(due);
@@ -188,17 +184,6 @@ impl<W: Waiter> Proposer<W> {
         self.lock().core.waiting_bytes() >= WAITING_BYTES_MAX
     }
 
-    /// Returns the bytes by which the queue exceeds its limit. Each connection can add one command to a
-    /// full queue before that connection pauses.
-    pub fn excess_bytes(&self) -> usize {
-        self.excess_bytes.load(Ordering::Relaxed)
-    }
-
-    fn update_excess(&self, queue: &Queue<W>) {
-        let excess = queue.core.waiting_bytes().saturating_sub(WAITING_BYTES_MAX);
-        self.excess_bytes.store(excess, Ordering::Relaxed);
-    }
-
     /// Returns whether every command has received its response.
     pub fn is_idle(&self) -> bool {
         let queue = self.lock();
@@ -217,7 +202,7 @@ impl<W: Waiter> Proposer<W> {
     }
 
     /// Passes a response from [`Self::take_responses`] to its waiter.
-    pub fn respond(&self, index: u64, waiter: W, response: Response) {
+    pub fn respond(&self, index: u64, mut waiter: W, response: Response) {
         if let Response::Deferred { number } = response {
             waiter.deferred();
             self.deferred.lock().insert(number, waiter);
@@ -330,7 +315,6 @@ impl<W: Waiter> Proposer<W> {
                 if wait.is_none()
                     && let Some(batch) = queue.next_batch(pace.depth)
                 {
-                    self.update_excess(&queue);
                     return batch;
                 }
                 wait.filter(|_| queue.core.waiting_weight() > 0)

@@ -16,11 +16,8 @@ use crate::storage::history::Lineage;
 /// Entries applied between saves. A higher value means fewer table writes, since short-lived keys
 /// never reach the tables, but a longer replay.
 const SAVE_AFTER_ENTRIES: u64 = 4096;
-/// Bytes of entries and changed rows between saves. Bounds the memory that a save uses, and how long
-/// encoding it delays later entries.
-const SAVE_AFTER_BYTES: u64 = 8 << 20;
-/// Applying waits for the save in progress once this much is unsaved.
-const UNSAVED_BYTES_MAX: u64 = 2 * SAVE_AFTER_BYTES;
+/// Applying waits for the save in progress once this many times the bytes of a save are unsaved.
+const UNSAVED_SAVES_MAX: u64 = 2;
 /// The time between saves grows with the rows of the last one. Many quiet clients change the same rows
 /// again and again, and each save takes a core for milliseconds.
 const SAVE_INTERVAL_PER_ROW: Duration = Duration::from_millis(2);
@@ -54,10 +51,10 @@ impl State {
         self.unsaved.bytes.max(self.machine.unsaved_bytes())
     }
 
-    fn is_save_due(&self) -> bool {
+    fn is_save_due(&self, save_after_bytes: u64) -> bool {
         self.unsaved.entries > 0
             && (self.unsaved.entries >= SAVE_AFTER_ENTRIES
-                || self.unsaved_bytes() >= SAVE_AFTER_BYTES
+                || self.unsaved_bytes() >= save_after_bytes
                 || self.unsaved.due_at <= Instant::now())
     }
 
@@ -95,10 +92,11 @@ pub(super) struct PendingChanges {
 impl Replica {
     /// Starts a save in the background if one is due. Waits only if the saves cannot keep up.
     pub(super) async fn save_in_background(self: &Arc<Self>) -> Result<(), JoinError> {
+        let save_after_bytes = self.db.shard_memory().save_after_bytes;
         let (is_due, is_overdue) = {
             let state = self.state();
-            let is_overdue = state.unsaved_bytes() >= UNSAVED_BYTES_MAX;
-            (state.is_save_due(), is_overdue)
+            let is_overdue = state.unsaved_bytes() >= UNSAVED_SAVES_MAX * save_after_bytes;
+            (state.is_save_due(save_after_bytes), is_overdue)
         };
         let can_start = || match self.saving.try_lock().as_deref() {
             None => false,
@@ -121,7 +119,8 @@ impl Replica {
 
     /// Saves if a save is due. Does not wait for the disk unless it has fallen far behind.
     pub(crate) fn save_if_due(&self) {
-        self.save_when(State::is_save_due);
+        let save_after_bytes = self.db.shard_memory().save_after_bytes;
+        self.save_when(|state| state.is_save_due(save_after_bytes));
     }
 
     /// Brings the tables up to date, as far as this node's own log is durable.
@@ -170,7 +169,7 @@ impl Replica {
                 let tables = state.tables.as_tables();
                 state
                     .machine
-                    .evict(&tables, self.db.cache_bytes_per_shard());
+                    .evict(&tables, self.db.shard_memory().cache_bytes);
             }
             Err(error) => self.fail(error.into_string()),
         }

@@ -46,6 +46,7 @@ mod state;
 
 pub(crate) use log::LogBatch;
 pub use log::LogDb;
+use state::ShardMemory;
 pub use state::StateDb;
 pub(crate) use state::{Live, StateView};
 
@@ -91,6 +92,9 @@ pub struct StorageSizes {
 
 /// Size of level 1 in files, beyond which files are compacted into the next level.
 const FILES_OF_A_LEVEL: u64 = 4;
+/// The range of the unsaved bytes at which a shard saves its state.
+const SAVE_AFTER_BYTES_MIN: u64 = 256 << 10;
+const SAVE_AFTER_BYTES_MAX: u64 = 8 << 20;
 
 impl StorageSizes {
     /// Returns the default budget with the given block cache size.
@@ -127,6 +131,19 @@ impl StorageSizes {
             table_file_bytes: bytes.saturating_mul(4).clamp(4 << 20, 64 << 20),
             log_files_before_merge: i32::try_from(log_files).unwrap_or(i32::MAX),
             ..self
+        }
+    }
+
+    /// Divides the memory for the state among the shards. Their unsaved changes may together take twice as
+    /// much as the log tails, whose size follows the node's memory.
+    fn per_shard(self, shards: u16) -> ShardMemory {
+        let shards = u64::from(shards.max(1));
+        let unsaved_bytes =
+            u64::try_from(self.log_tail_bytes.saturating_mul(2)).unwrap_or(u64::MAX);
+        ShardMemory {
+            cache_bytes: self.state_cache_bytes / shards,
+            save_after_bytes: (unsaved_bytes / shards)
+                .clamp(SAVE_AFTER_BYTES_MIN, SAVE_AFTER_BYTES_MAX),
         }
     }
 }
@@ -175,9 +192,9 @@ pub(crate) fn open_after(
         StateDb::open_read_only(&state_path, &state_options)?.as_ref(),
     )?;
     let log = LogDb::open(log_path, &log_options, budget, owner)?;
-    let cache_bytes = budget.state_cache_bytes / u64::from(owner.shards.max(1));
+    let shard_memory = budget.per_shard(owner.shards);
     let level_bytes = FILES_OF_A_LEVEL.saturating_mul(budget.table_file_bytes);
-    let state = StateDb::open(state_path, &state_options, cache_bytes, level_bytes)?;
+    let state = StateDb::open(state_path, &state_options, shard_memory, level_bytes)?;
     Ok((log, state))
 }
 
@@ -297,4 +314,22 @@ fn write_pressure(db: &DB) -> WritePressure {
 fn size_property(db: &DB) -> u64 {
     let size = db.property_int_value(properties::TOTAL_SST_FILES_SIZE);
     size.ok().flatten().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shards_of_a_node_share_the_memory_for_unsaved_changes() {
+        let in_kib = |tail_mib: usize, shards| {
+            let sizes = StorageSizes {
+                log_tail_bytes: tail_mib << 20,
+                ..StorageSizes::new(1 << 20)
+            };
+            sizes.per_shard(shards).save_after_bytes >> 10
+        };
+        assert_eq!([1, 4, 16].map(|it| in_kib(16, it)), [8192, 8192, 2048]);
+        assert_eq!([1, 4, 256].map(|it| in_kib(4, it)), [8192, 2048, 256]);
+    }
 }

@@ -77,19 +77,19 @@ impl<'a> Entry<'a> {
             applied.effects.into_iter(),
             applied.effects_after.into_iter(),
         );
-        for (waiter, response) in responses {
+        for (proposed, response) in responses {
             let end = ends.next().unwrap_or(0);
             let count = end.saturating_sub(total - effects.len());
             let mut own = effects.as_slice().iter().take(count);
             let early = own
                 .position(|it| matches!(it, Effect::Live { .. }))
                 .map_or(0, |at| at + 1);
-            self.since = waiter.since();
+            self.since = proposed.waiter.since();
             for effect in effects.by_ref().take(early) {
-                self.execute(effect, &waiter);
+                self.execute(effect, &proposed.waiter);
             }
             if let Some(proposer) = proposer {
-                proposer.respond(self.index, waiter, response);
+                proposer.respond(self.index, proposed, response);
             }
             for effect in effects.by_ref().take(count - early) {
                 self.execute(effect, &CommandWaiter::None);

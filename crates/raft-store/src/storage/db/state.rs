@@ -35,11 +35,21 @@ pub(crate) enum Live<'a> {
     Row(&'a [u8], &'a [u8]),
 }
 
+/// One shard's part of the memory for the state tables.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ShardMemory {
+    /// Rows that the state machine may cache.
+    pub(crate) cache_bytes: u64,
+    /// Entries and changed rows between saves. Bounds the memory that a save uses, and how long encoding it
+    /// delays later entries.
+    pub(crate) save_after_bytes: u64,
+}
+
 /// The RocksDB database with the applied state of all shards.
 pub struct StateDb {
     db: DB,
     path: PathBuf,
-    cache_bytes_per_shard: u64,
+    shard_memory: ShardMemory,
     /// About the free disk space that one compaction needs. RocksDB exceeds it for level 0.
     pub(crate) compaction_bytes: u64,
     pub(crate) damage: Damage,
@@ -61,7 +71,7 @@ impl StateDb {
             db: read_only::open(path, options)?,
             damage: Damage::of(path),
             path: path.to_owned(),
-            cache_bytes_per_shard: 0,
+            shard_memory: ShardMemory::default(),
             compaction_bytes: 0,
             saving: Mutex::default(),
         }))
@@ -70,7 +80,7 @@ impl StateDb {
     pub(super) fn open(
         path: PathBuf,
         options: &Options,
-        cache_bytes_per_shard: u64,
+        shard_memory: ShardMemory,
         compaction_bytes: u64,
     ) -> Result<Self, StoreError> {
         create_directory(&path)?;
@@ -82,15 +92,15 @@ impl StateDb {
             db,
             damage: Damage::of(&path),
             path,
-            cache_bytes_per_shard,
+            shard_memory,
             compaction_bytes,
             saving: Mutex::default(),
         })
     }
 
-    /// Returns how much of these tables the state machine of one shard may cache.
-    pub(crate) fn cache_bytes_per_shard(&self) -> u64 {
-        self.cache_bytes_per_shard
+    /// Returns the memory that the state machine of one shard may use for these tables.
+    pub(crate) fn shard_memory(&self) -> ShardMemory {
+        self.shard_memory
     }
 
     /// Returns the directory of the state database.
