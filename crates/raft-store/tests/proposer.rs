@@ -449,3 +449,15 @@ fn a_shard_repeats_the_responses_of_as_many_batches_as_may_be_in_flight() {
     let is_connected = |(_, it): &(u64, Response)| matches!(it, Response::Connected { .. });
     assert!(streams.nodes[0].answered.iter().all(is_connected));
 }
+
+#[test]
+fn messages_are_not_counted_among_the_other_commands() {
+    let mut core = ProposerCore::new(ProposerId::Idempotent);
+    let command = |bytes| Bytes::from(vec![0; bytes]);
+    core.submit_message(command(2 << 20), 0, ());
+    core.submit(command(10), 0, ());
+    core.submit_message(command(100), 0, ());
+    assert_eq!(core.other_bytes(), 10);
+    assert_eq!(core.next_batch(1).unwrap().commands.len(), 1);
+    assert_eq!((core.waiting_bytes(), core.other_bytes()), (110, 10));
+}

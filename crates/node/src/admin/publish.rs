@@ -279,7 +279,7 @@ async fn wait_for_turn(local: &LocalIncarnation, message: &Message) -> Result<()
         return Ok(());
     }
     let turn = local.writes.join(message.memory_bytes(), message.qos);
-    timeout(DELIVERY_TIMEOUT, turn.wait()).await.map_err(|_| {
+    timeout(DELIVERY_TIMEOUT, turn.wait()).await.map_err(|_elapsed| {
         Problem::new(
             StatusCode::TOO_MANY_REQUESTS,
             "the message was not published: the cluster is still writing earlier messages; retry later",

@@ -250,10 +250,8 @@ impl Connection {
             let (publisher, epoch) = (self.client.client_id.clone(), self.client.epoch);
             let shared = SharedMessage::published(publisher, epoch, filter, message, waiter);
             self.local.share(shared, place);
-            match place {
-                Some(GroupTarget::Shard(shard)) => self.wait_if_full(Destination::Shard(shard)),
-                Some(GroupTarget::Node(node)) => self.shared_with(node),
-                None => {}
+            if let Some(GroupTarget::Node(node)) = place {
+                self.shared_with(node);
             }
         }
         self.requests.outstanding = self.requests.outstanding.saturating_add(u64::from(awaited));

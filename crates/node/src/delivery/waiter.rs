@@ -92,6 +92,10 @@ impl Waiter for Proposed {
         self.waiter.answered(index, response);
     }
 
+    fn is_message(&self) -> bool {
+        self.charge.is_some()
+    }
+
     /// Pending fan-outs have a bound of their own.
     fn deferred(&mut self) {
         self.charge = None;

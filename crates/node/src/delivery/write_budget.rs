@@ -22,16 +22,21 @@ use self::ledger::Ledger;
 use crate::base::thresholds::Threshold;
 use crate::delivery::budget::BufferBudget;
 
-/// The budget is `limits.buffers_max_bytes` divided by this number. On its way to disk, a message is copied
-/// several times.
+/// The budget is at most `limits.buffers_max_bytes` divided by this number. On its way to disk, a message is
+/// copied several times.
 const BUFFERS_DIVISOR: usize = 2;
+/// The budget is at most this much per shard, because all other commands wait behind the queued messages.
+const SHARD_BYTES_MAX: usize = 8 << 20;
 /// A smaller budget could not fill the next batches of a shard while one is being committed.
 const BUDGET_BYTES_MIN: usize = 4 << 20;
+/// The whole budget may be queued for a single shard.
+const BUDGET_BYTES_MAX: usize = 32 << 20;
 
 /// Returns the size of the write budget on a node with this `limits.buffers_max_bytes`.
-pub(crate) fn budget_bytes(buffers_max: usize) -> usize {
+pub(crate) fn budget_bytes(buffers_max: usize, shards: u16) -> usize {
     (buffers_max / BUFFERS_DIVISOR)
-        .max(BUDGET_BYTES_MIN)
+        .min(SHARD_BYTES_MAX * usize::from(shards))
+        .clamp(BUDGET_BYTES_MIN, BUDGET_BYTES_MAX)
         .min(Threshold::WriteBudgetBytes.get())
 }
 
@@ -78,7 +83,7 @@ impl WriteBudget {
 
     /// Returns the size of the budget, which follows the node's current limit for buffers.
     fn max(&self) -> usize {
-        budget_bytes(self.buffers.max())
+        budget_bytes(self.buffers.max(), self.shards)
     }
 
     /// Returns whether a message for a shard needs a [`Turn`].
@@ -225,9 +230,10 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_is_half_of_the_buffers_but_not_tiny() {
-        let in_mib = |buffers_mib| budget_bytes(buffers_mib * MIB) / MIB;
-        assert_eq!([1, 8, 16, 256].map(in_mib), [4, 4, 8, 128]);
+    fn the_budget_follows_the_buffers_and_the_shards_within_bounds() {
+        let in_mib = |buffers_mib, shards| budget_bytes(buffers_mib * MIB, shards) / MIB;
+        assert_eq!([1, 16, 256].map(|it| in_mib(it, 16)), [4, 8, 32]);
+        assert_eq!([1, 2, 4].map(|it| in_mib(256, it)), [8, 16, 32]);
     }
 
     #[test]

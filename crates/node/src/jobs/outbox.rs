@@ -166,7 +166,8 @@ impl Drain {
 /// batches should fit into the write budget, although they also carry wills, which are not charged to it.
 fn batch_limits(buffers_max: usize, shards: u16) -> (usize, usize) {
     let pairs = usize::from(shards) * usize::from(shards.saturating_sub(1));
-    let bytes = (budget_bytes(buffers_max) / pairs.max(1)).clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
+    let bytes =
+        (budget_bytes(buffers_max, shards) / pairs.max(1)).clamp(BATCH_BYTES_MIN, BATCH_BYTES_MAX);
     (ITEMS_MAX.min(bytes / ITEM_BYTES), bytes)
 }
 

@@ -42,6 +42,12 @@ pub trait Waiter: Send + 'static {
     /// `index` is that of the entry, or of a later entry that repeated it.
     fn answered(self, index: u64, response: Response);
 
+    /// Returns whether the command publishes a message that the proposer's owner bounds. Such a command
+    /// does not fill the queue, or a flood of messages would keep all other commands out.
+    fn is_message(&self) -> bool {
+        false
+    }
+
     /// Reports, in place of [`Self::answered`], that the command's message is stored and that steps
     /// deliver it. [`Self::fanned_out`] follows.
     fn deferred(&mut self) {}
@@ -104,7 +110,7 @@ struct Pace {
     last_sent: Option<Instant>,
 }
 
-/// Bytes that may be queued in one stream before connections stop reading.
+/// Bytes other than messages that may be queued in one stream before connections stop reading.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl<W: Waiter> Proposer<W> {
@@ -142,7 +148,12 @@ impl<W: Waiter> Proposer<W> {
         let (is_earlier, before, after) = {
             let mut queue = self.lock();
             let before = queue.core.waiting_weight();
-            queue.core.submit(bytes, command.row_bytes(), waiter);
+            let row_bytes = command.row_bytes();
+            if waiter.is_message() {
+                queue.core.submit_message(bytes, row_bytes, waiter);
+            } else {
+                queue.core.submit(bytes, row_bytes, waiter);
+            }
             let is_earlier = queue.due.is_none_or(|earliest| due < earliest);
             if is_earlier {
                 queue.due = Some(due);
@@ -181,7 +192,7 @@ impl<W: Waiter> Proposer<W> {
 
     /// Returns whether the queue of this stream has reached its limit.
     pub fn is_full(&self) -> bool {
-        self.lock().core.waiting_bytes() >= WAITING_BYTES_MAX
+        self.lock().core.other_bytes() >= WAITING_BYTES_MAX
     }
 
     /// Returns whether every command has received its response.

@@ -28,6 +28,8 @@ pub struct ProposerCore<W> {
     last_sequence: u64,
     waiting: VecDeque<Waiting<W>>,
     waiting_bytes: usize,
+    /// The part of `waiting_bytes` that is in messages.
+    message_bytes: usize,
     waiting_cost: usize,
     /// Oldest first.
     in_flight: VecDeque<InFlight<W>>,
@@ -36,6 +38,7 @@ pub struct ProposerCore<W> {
 #[derive(Debug)]
 struct Waiting<W> {
     command: Bytes,
+    is_message: bool,
     cost: usize,
     waiter: W,
 }
@@ -56,6 +59,7 @@ impl<W> ProposerCore<W> {
             last_sequence: 0,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
+            message_bytes: 0,
             waiting_cost: 0,
             in_flight: VecDeque::new(),
         }
@@ -68,9 +72,19 @@ impl<W> ProposerCore<W> {
         self.waiting_cost = self.waiting_cost.saturating_add(cost);
         self.waiting.push_back(Waiting {
             command,
+            is_message: false,
             cost,
             waiter,
         });
+    }
+
+    /// Like [`Self::submit`], for a command that does not count toward [`Self::other_bytes`].
+    pub fn submit_message(&mut self, command: Bytes, row_bytes: usize, waiter: W) {
+        self.message_bytes = self.message_bytes.saturating_add(command.len());
+        self.submit(command, row_bytes, waiter);
+        if let Some(newest) = self.waiting.back_mut() {
+            newest.is_message = true;
+        }
     }
 
     /// Forms the next batch from the queued commands, unless `depth` batches are in flight, or
@@ -89,6 +103,9 @@ impl<W> ProposerCore<W> {
             };
             cost = cost.saturating_add(next.cost);
             self.waiting_bytes = self.waiting_bytes.saturating_sub(next.command.len());
+            if next.is_message {
+                self.message_bytes = self.message_bytes.saturating_sub(next.command.len());
+            }
             commands.push(next.command);
             waiters.push(next.waiter);
         }
@@ -152,5 +169,11 @@ impl<W> ProposerCore<W> {
     #[must_use]
     pub fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
+    }
+
+    /// Returns the size of the queued commands other than messages.
+    #[must_use]
+    pub fn other_bytes(&self) -> usize {
+        self.waiting_bytes.saturating_sub(self.message_bytes)
     }
 }
