@@ -78,6 +78,8 @@ const UNREAD_BROADCAST_REMAINDER: u64 = 11;
 /// Selects the seeds whose large messages come from many clients at once.
 const REPORTS_EVERY: u64 = 12;
 const REPORTS_REMAINDER: u64 = 2;
+/// The shards in every other such workload.
+const REPORTS_SHARDS: u16 = 8;
 /// The parts of a message that can be large.
 const MESSAGE_PARTS: [Dimension; 4] = [
     D::TopicLength,
@@ -137,6 +139,9 @@ pub(crate) fn workload(seed: u64) -> Workload {
     if has_large_messages && seed % REPORTS_EVERY == REPORTS_REMAINDER {
         sizes.retain(|dimension, _| MESSAGE_PARTS.contains(dimension));
         sizes.insert(D::Reporters, maximum(D::Reporters, random));
+        if (seed / REPORTS_EVERY) % 2 == 1 && style.qos != Qos::AtMostOnce {
+            style.shards = REPORTS_SHARDS;
+        }
     }
     let mut workload = Workload { sizes, style };
     shrink(&mut workload, random);
@@ -200,6 +205,7 @@ fn style(random: &mut Random) -> Style {
         filters_per_packet: *random.choose(&[1, 100, 10_000, 10_000]),
         acl: *random.choose(&[AclKind::Allow, AclKind::Deny, AclKind::AllowWithClientId]),
         will_group_name_length: 0,
+        shards: 1,
     }
 }
 
@@ -291,8 +297,10 @@ mod tests {
     #[test]
     fn large_payloads_meet_thousands_of_clients_that_publish_together() {
         let is_burst =
-            |it: Workload| it.size(D::PayloadSize) >= 15_000 && it.size(D::Reporters) >= 2_500;
-        assert!((0..1_000).map(workload).any(is_burst));
+            |it: &Workload| it.size(D::PayloadSize) >= 15_000 && it.size(D::Reporters) >= 2_500;
+        let bursts = (0..2_000).map(workload).filter(is_burst);
+        let shards = BTreeSet::from_iter(bursts.map(|it| it.style.shards));
+        assert_eq!(shards, BTreeSet::from([1, REPORTS_SHARDS]));
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(crate) struct Outcome {
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(workload: &Workload, slowdown: u32, cpu_budget: Duration) -> Outcome {
-    let mut cluster = Cluster::start("cost", options()).await;
+    let mut cluster = Cluster::start("cost", options(workload)).await;
     let meter = Meter::start(&cluster);
     let operator = Operator {
         address: cluster.admin(1),
@@ -72,9 +72,10 @@ pub(crate) async fn run(workload: &Workload, slowdown: u32, cpu_budget: Duration
     }
 }
 
-fn options() -> ClusterOptions {
+fn options(workload: &Workload) -> ClusterOptions {
     ClusterOptions {
         nodes: 1,
+        shards: workload.style.shards,
         shared: true,
         // The default in a container of 512 MiB. It also sizes the buffers and caches.
         limits: "memory_high = \"410MiB\"",

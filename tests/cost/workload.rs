@@ -93,6 +93,7 @@ pub(crate) struct Style {
     pub(crate) filters_per_packet: usize,
     pub(crate) acl: AclKind,
     pub(crate) will_group_name_length: usize,
+    pub(crate) shards: u16,
 }
 
 /// The drawn dimensions with their sizes, and the style.
@@ -264,10 +265,12 @@ impl Workload {
         let reporters = self.size(Dimension::Reporters) as f64;
         input.clients += reporters;
         input.connects += reporters;
-        input.messages += reporters;
+        // At QoS 1 and 2, a retained message passes through the log of every shard.
+        let copies = reporters * f64::from(self.style.shards);
+        input.messages += copies;
         input.records += reporters;
-        input.message_parts += reporters * self.user_properties() as f64;
-        input.sent_bytes += reporters * input.message_bytes;
+        input.message_parts += copies * self.user_properties() as f64;
+        input.sent_bytes += copies * input.message_bytes;
         input.retained_topic_bytes += reporters * topic_bytes;
         input
     }

@@ -20,3 +20,4 @@ mod slow_links;
 mod slow_websockets;
 mod sockets;
 mod stuck_buffers;
+mod write_budget;

@@ -40,6 +40,20 @@ enum Shape {
     Heavy,
 }
 
+/// Returns the lowered bounds that follow from the seed itself, and so leave its other choices unchanged.
+fn further_bounds(seed: u64) -> Vec<(&'static str, usize)> {
+    let mut bounds = Vec::new();
+    if seed.is_multiple_of(3) {
+        bounds.push(("in_flight_messages", 60));
+    }
+    match seed % 4 {
+        0 => bounds.push(("write_budget_bytes", 4_000)),
+        2 => bounds.push(("write_budget_bytes", 100_000)),
+        _ => {}
+    }
+    bounds
+}
+
 /// Returns the workload of a seed.
 pub(crate) fn workload(seed: u64) -> Workload {
     let mut draw = Draw {
@@ -66,8 +80,8 @@ pub(crate) fn workload(seed: u64) -> Workload {
         (Shape::Heavy, _) => (1, 90 * MIB),
     };
     let mut settings = draw.settings(lowers_bounds);
-    if lowers_bounds && seed.is_multiple_of(3) {
-        settings.thresholds.push(("in_flight_messages", 60));
+    if lowers_bounds {
+        settings.thresholds.extend(further_bounds(seed));
     }
     let faults = draw.faults(volume > SMALL_STREAM_BYTES);
     let features = Features {

@@ -7,8 +7,7 @@ use codec::{Packet, ProtocolVersion, Qos};
 use testkit::{Cluster, ClusterOptions, ConnectOptions, let_pass, wait_until, wire};
 
 use crate::harness::bulk::{Bulk, message};
-use crate::harness::operator::gauge;
-use crate::harness::scene::{options, sharded};
+use crate::harness::scene::options;
 
 const LIMITS: &str = "buffers_max_bytes = \"4MiB\"";
 /// With about 12 KB of the budget each, these clients exceed the limit.
@@ -176,27 +175,4 @@ async fn the_start_of_a_packet_does_not_keep_the_packet_before_it_in_memory() {
     let growth = cluster.peak_resident_bytes(1) - peak_before;
     let all_packets = CLIENTS * u64::from(PAYLOAD_BYTES);
     assert!(growth < all_packets / 4, "{growth} bytes");
-}
-
-/// With several shards, a message waits for the commit of a retained one on its topic.
-#[tokio::test]
-async fn a_message_that_waits_for_an_earlier_one_counts_toward_the_budget() {
-    const PAYLOAD_BYTES: u32 = 50_000;
-    let name = "a_message_that_waits_for_an_earlier_one_counts_toward_the_budget";
-    let mut cluster = Cluster::start(name, sharded()).await;
-    let mut client = connect(&cluster, "publisher").await;
-    assert!(client.is_acknowledged(10).await);
-    let mut retained = message("t", Qos::AtLeastOnce, 1, Bytes::from_static(b"x"));
-    retained.retain = true;
-    let payload = Bytes::from(vec![b'x'; PAYLOAD_BYTES as usize]);
-    let waiting = message("t", Qos::AtLeastOnce, 2, payload);
-
-    cluster.suspend(2).await;
-    cluster.suspend(3).await;
-    client.send(&Packet::Publish(retained)).await;
-    client.send(&Packet::Publish(waiting)).await;
-    wait_until("the message is counted", IN_TIME, async || {
-        gauge(cluster.admin(1), "holdfast_buffers_bytes").await >= f64::from(PAYLOAD_BYTES)
-    })
-    .await;
 }

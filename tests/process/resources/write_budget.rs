@@ -1,0 +1,120 @@
+//! Publishers take turns while the write budget of their node is used up, and no client can keep a turn.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use codec::{Packet, ProtocolVersion, Qos};
+use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until, wire};
+
+use crate::harness::bulk::{Bulk, message};
+use crate::harness::operator::gauge;
+use crate::harness::scene::sharded;
+
+const VERSION: ProtocolVersion = ProtocolVersion::V5;
+const IN_TIME: Duration = Duration::from_secs(30);
+
+/// Starts a cluster in which any message uses up the budget. Its nodes keep their leases while [`congest`]
+/// stops the majority.
+async fn start(name: &'static str) -> Cluster {
+    let options = ClusterOptions {
+        environment: &[("HOLDFAST_TEST_THRESHOLDS", "write_budget_bytes=1")],
+        cluster: "lease = \"20s\"\nnode_down_after = \"60s\"".to_owned(),
+        ..sharded()
+    };
+    Cluster::start(name, options).await
+}
+
+async fn connect(cluster: &Cluster, name: &str) -> Bulk {
+    Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient(name, VERSION)).await
+}
+
+/// Returns a retained QoS 1 message on the topic `state`.
+fn retained(payload: impl Into<Bytes>) -> Bytes {
+    let mut publish = message("state", Qos::AtLeastOnce, 1, payload.into());
+    publish.retain = true;
+    wire::encode(&Packet::Publish(publish), VERSION)
+}
+
+async fn is_acknowledged(client: &mut Bulk) -> bool {
+    matches!(client.recv().await, Some(Packet::Puback(ack)) if !ack.reason_code.is_error())
+}
+
+/// Uses up the budget of node 1 with a message that cannot be committed until [`relieve`].
+async fn congest(cluster: &mut Cluster, first: &mut Bulk) {
+    cluster.suspend(2).await;
+    cluster.suspend(3).await;
+    // The second packet waits, which shows that the first one has been charged.
+    let packets = [retained("first"), retained("first")].concat();
+    assert!(first.write(&packets).await);
+    wait_for_paused(cluster, 1).await;
+}
+
+fn relieve(cluster: &mut Cluster) {
+    cluster.wake(2);
+    cluster.wake(3);
+}
+
+async fn wait_for_paused(cluster: &Cluster, count: u32) {
+    wait_until("the publishers are paused", IN_TIME, async || {
+        gauge(cluster.admin(1), "holdfast_connections_blocked").await == f64::from(count)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn paused_publishers_resume_in_order_and_qos_0_passes_them() {
+    const PUBLISHERS: u32 = 10;
+    let mut cluster = start("paused_publishers_resume_in_order_and_qos_0_passes_them").await;
+    let mut first = connect(&cluster, "first").await;
+    let mut watcher = connect(&cluster, "watcher").await;
+    let filters = ["state".to_owned(), "live".to_owned()];
+    watcher.subscribe(&filters, Qos::AtMostOnce).await;
+    let mut publishers = Vec::new();
+    for number in 0..PUBLISHERS {
+        publishers.push(connect(&cluster, &format!("publisher-{number}")).await);
+    }
+    congest(&mut cluster, &mut first).await;
+
+    for (number, publisher) in (0..).zip(&mut publishers) {
+        assert!(publisher.write(&retained(number.to_string())).await);
+        wait_for_paused(&cluster, number + 2).await;
+    }
+    let mut live = message("live", Qos::AtMostOnce, 1, Bytes::from_static(b"live"));
+    live.packet_id = None;
+    watcher.send(&Packet::Publish(live)).await;
+    assert_eq!(watcher.take().await.unwrap().payload, "live");
+
+    relieve(&mut cluster);
+    let numbers = (0..PUBLISHERS).map(|number| number.to_string());
+    for payload in ["first".to_owned(), "first".to_owned()]
+        .into_iter()
+        .chain(numbers)
+    {
+        assert_eq!(watcher.take().await.unwrap().payload, payload);
+    }
+}
+
+#[tokio::test]
+async fn an_unfinished_packet_or_a_closed_connection_does_not_keep_its_turn() {
+    let name = "an_unfinished_packet_or_a_closed_connection_does_not_keep_its_turn";
+    let mut cluster = start(name).await;
+    let mut first = connect(&cluster, "first").await;
+    let mut uploader = connect(&cluster, "uploader").await;
+    let mut leaving = connect(&cluster, "leaving").await;
+    let mut last = connect(&cluster, "last").await;
+    congest(&mut cluster, &mut first).await;
+
+    let upload = retained(vec![b'x'; 100_000]);
+    let (start, rest) = upload.split_at(10_000);
+    assert!(uploader.write(start).await);
+    assert!(leaving.write(start).await);
+    wait_for_paused(&cluster, 3).await;
+    drop(leaving);
+    assert!(last.write(&retained("last")).await);
+    wait_for_paused(&cluster, 4).await;
+
+    relieve(&mut cluster);
+    assert!(is_acknowledged(&mut last).await);
+    assert!(uploader.write(rest).await);
+    assert!(is_acknowledged(&mut uploader).await);
+}
