@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Qos};
+use serde_json::json;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until, wire};
 
+use crate::harness::access::{call, change};
 use crate::harness::bulk::{Bulk, message};
 use crate::harness::operator::gauge;
 use crate::harness::scene::sharded;
@@ -18,7 +20,7 @@ const IN_TIME: Duration = Duration::from_secs(30);
 async fn start(name: &'static str) -> Cluster {
     let options = ClusterOptions {
         environment: &[("HOLDFAST_TEST_THRESHOLDS", "write_budget_bytes=1")],
-        cluster: "lease = \"20s\"\nnode_down_after = \"60s\"".to_owned(),
+        cluster: "lease = \"30s\"\nnode_down_after = \"90s\"".to_owned(),
         ..sharded()
     };
     Cluster::start(name, options).await
@@ -117,4 +119,29 @@ async fn an_unfinished_packet_or_a_closed_connection_does_not_keep_its_turn() {
     assert!(is_acknowledged(&mut last).await);
     assert!(uploader.write(rest).await);
     assert!(is_acknowledged(&mut uploader).await);
+}
+
+#[tokio::test]
+async fn the_admin_api_rejects_a_message_whose_turn_does_not_come() {
+    let mut cluster = start("the_admin_api_rejects_a_message_whose_turn_does_not_come").await;
+    let mut first = connect(&cluster, "first").await;
+    let mut watcher = connect(&cluster, "watcher").await;
+    watcher
+        .subscribe(&["api".to_owned()], Qos::AtMostOnce)
+        .await;
+    let (admin, route) = (cluster.admin(1), ("POST", "/publish"));
+    let request =
+        |payload: &str, qos: u8| json!({ "topic": "api", "payload": payload, "qos": qos });
+    congest(&mut cluster, &mut first).await;
+
+    change(admin, route, &request("live", 0)).await;
+    let (status, problem) = call(admin, route, &request("rejected", 1)).await;
+    assert_eq!(status, 429, "{problem}");
+
+    relieve(&mut cluster);
+    assert!(is_acknowledged(&mut first).await);
+    change(admin, route, &request("accepted", 1)).await;
+    for payload in ["live", "accepted"] {
+        assert_eq!(watcher.take().await.unwrap().payload, payload);
+    }
 }

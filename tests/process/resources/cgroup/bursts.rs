@@ -1,5 +1,7 @@
 //! Many admitted clients publish at the same time, and their messages together exceed the memory.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use codec::{Packet, ProtocolVersion, Qos};
 use futures::future::join_all;
@@ -7,7 +9,9 @@ use testkit::{Cluster, ClusterOptions, ConnectOptions, skip, wire};
 
 use super::MIB;
 use super::connecting::prepare;
+use super::groups::MemoryGroups;
 use crate::harness::bulk::{Bulk, message};
+use crate::harness::exchange::Sent;
 use crate::harness::scene::{options, publisher};
 
 const LIMIT_BYTES: u64 = 256 * MIB;
@@ -34,8 +38,8 @@ fn packets(client: usize, reports: &[Report]) -> Vec<u8> {
     bytes
 }
 
-/// Lets each client send the reports, and checks that every report gets a response.
-async fn burst(name: &'static str, shards: u16, client_count: usize, reports: &[Report]) {
+/// Starts a small node. Returns `None` if this machine cannot limit its memory.
+async fn start(name: &'static str, shards: u16) -> Option<(MemoryGroups, Cluster)> {
     let single = ClusterOptions {
         nodes: 1,
         shards,
@@ -44,10 +48,21 @@ async fn burst(name: &'static str, shards: u16, client_count: usize, reports: &[
     };
     let groups = match prepare(&single, LIMIT_BYTES) {
         Ok(groups) => groups,
-        Err(error) => return skip(name, &error.to_string()),
+        Err(error) => {
+            skip(name, &error.to_string());
+            return None;
+        }
     };
     let binary = groups.launcher();
     let cluster = Cluster::start(name, ClusterOptions { binary, ..single }).await;
+    Some((groups, cluster))
+}
+
+/// Lets each client send the reports, and checks that every report gets a response.
+async fn burst(name: &'static str, shards: u16, client_count: usize, reports: &[Report]) {
+    let Some((groups, cluster)) = start(name, shards).await else {
+        return;
+    };
     let mut bystander = publisher(&cluster, 1, "bystander", VERSION).await;
     let archive = ConnectOptions::persistent("archive", VERSION);
     let mut archive = Bulk::connect(cluster.mqtt(1), &archive).await;
@@ -105,4 +120,34 @@ async fn a_burst_of_messages_that_wait_for_retained_ones_closes_nobody() {
     let name = "a_burst_of_messages_that_wait_for_retained_ones_closes_nobody";
     let reports = [Report::Retained(10), Report::Plain(2 * PAYLOAD_BYTES)];
     burst(name, 4, 6_000, &reports).await;
+}
+
+#[tokio::test]
+async fn retained_wills_that_fall_due_together_cannot_exhaust_a_node_with_many_shards() {
+    const CLIENTS: usize = 3_000;
+    let name = "retained_wills_that_fall_due_together_cannot_exhaust_a_node_with_many_shards";
+    let Some((groups, cluster)) = start(name, 16).await else {
+        return;
+    };
+    let monitor = ConnectOptions::persistent("monitor", VERSION);
+    let mut monitor = Bulk::connect(cluster.mqtt(1), &monitor).await;
+    let filters = ["state/#".to_owned()];
+    monitor.subscribe(&filters, Qos::AtLeastOnce).await;
+    let mut clients = Vec::new();
+    for number in 0..CLIENTS {
+        let topic = format!("state/{number}");
+        let will = Sent::new(&topic, "x".repeat(PAYLOAD_BYTES), Qos::AtLeastOnce).retained();
+        let options = ConnectOptions::transient(format!("device-{number}"), VERSION);
+        clients.push(Bulk::connect(cluster.mqtt(1), &options.will(will.will(0))).await);
+    }
+
+    drop(clients);
+    let mut topics = BTreeSet::new();
+    while topics.len() < CLIENTS
+        && let Some(will) = monitor.take().await
+    {
+        assert!(topics.insert(will.topic.unwrap().to_string()));
+    }
+    assert_eq!(groups.oom_kills(), 0);
+    assert_eq!(topics.len(), CLIENTS);
 }
