@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use codec::{Packet, ProtocolVersion, Qos};
+use codec::{Disconnect, Packet, ProtocolVersion, Qos, ReasonCode};
+use futures::future::join_all;
 use serde_json::json;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until, wire};
 
 use crate::harness::access::{call, change};
 use crate::harness::bulk::{Bulk, message};
+use crate::harness::exchange::Sent;
 use crate::harness::operator::gauge;
 use crate::harness::scene::sharded;
 
@@ -143,5 +145,60 @@ async fn the_admin_api_rejects_a_message_whose_turn_does_not_come() {
     change(admin, route, &request("accepted", 1)).await;
     for payload in ["live", "accepted"] {
         assert_eq!(watcher.take().await.unwrap().payload, payload);
+    }
+}
+
+/// Publishes one retained message after another, and never returns.
+async fn keep_publishing(mut client: Bulk) {
+    loop {
+        assert!(client.write(&retained("busy")).await);
+        assert!(is_acknowledged(&mut client).await);
+    }
+}
+
+/// Connects, publishes a small and a large message, and disconnects without waiting for their responses.
+async fn run_script(cluster: &Cluster, run: usize) {
+    let will = Sent::new("script/will", "gone", Qos::AtLeastOnce).will(0);
+    let options = ConnectOptions::transient("script", VERSION).will(will);
+    let mut script = Bulk::connect(cluster.mqtt(1), &options).await;
+    let topic = format!("script/{run}");
+    let packets = [
+        Packet::Publish(message(&topic, Qos::AtLeastOnce, 1, vec![0; 10].into())),
+        Packet::Publish(message(&topic, Qos::AtLeastOnce, 2, vec![0; 30_000].into())),
+        Packet::Disconnect(Disconnect::new(ReasonCode::Success)),
+    ];
+    let bytes = packets.map(|packet| wire::encode(&packet, VERSION));
+    assert!(script.write(&bytes.concat()).await);
+    // A close with unread responses would reset the connection, and discard what is not sent yet.
+    tokio::spawn(async move { while script.recv().await.is_some() {} });
+}
+
+#[tokio::test]
+async fn a_script_that_connects_again_does_not_overtake_its_waiting_messages() {
+    const RUNS: usize = 20;
+    const BUSY_PUBLISHERS: usize = 12;
+    let name = "a_script_that_connects_again_does_not_overtake_its_waiting_messages";
+    let cluster = start(name).await;
+    let mut watcher = connect(&cluster, "watcher").await;
+    let filters = ["script/#".to_owned()];
+    watcher.subscribe(&filters, Qos::AtMostOnce).await;
+    let mut busy = Vec::new();
+    for number in 0..BUSY_PUBLISHERS {
+        let client = connect(&cluster, &format!("busy-{number}")).await;
+        busy.push(keep_publishing(client));
+    }
+
+    let scripts = async {
+        for run in 0..RUNS {
+            run_script(&cluster, run).await;
+        }
+        for run in (0..RUNS).flat_map(|run| [run; 2]) {
+            let topic = watcher.take().await.unwrap().topic.unwrap();
+            assert_eq!(topic.as_str(), format!("script/{run}"));
+        }
+    };
+    tokio::select! {
+        () = scripts => {}
+        _ = join_all(busy) => unreachable!("the publishers never stop"),
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Gate {
     /// Per-client rate limits; `None` if unlimited.
     pub(super) rates: Option<Box<ClientRates>>,
     /// Makes later CONNECTs of this client wait until the packets that arrived with this CONNECT, or
-    /// that follow a SUBSCRIBE, have been processed.
+    /// that had to wait, have been processed.
     pub(super) ticket: Option<Ticket>,
     /// Whether the last pass over the input stopped at an incomplete packet.
     pub(super) is_packet_incomplete: bool,
@@ -255,6 +255,7 @@ impl Connection {
         } else if self.awaits_permit() {
             return Some(Blocked::Subscribes);
         } else if self.awaits_write_turn() {
+            self.hold_ticket();
             return Some(Blocked::Writes);
         }
         blocked

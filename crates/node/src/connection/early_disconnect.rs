@@ -72,8 +72,11 @@ impl Connection {
         if self.wire.has_ended {
             return Some(End::ClientGone);
         }
-        // A newer connection of this client can no longer overtake any input.
-        self.gate.ticket = None;
+        // A newer connection of this client can no longer overtake any input, unless the rest of a packet has
+        // been left in the socket until its turn.
+        if !self.gate.write_turn.is_queued() {
+            self.gate.ticket = None;
+        }
         None
     }
 
