@@ -65,7 +65,7 @@ type Item = (Box<[u8]>, Box<[u8]>);
 /// file.
 const SYNCED_BYTES: u64 = 1 << 20;
 
-/// Bloom filter bits per row of the state database, for 1% false positives.
+/// Bloom filter bits per key, for 1% false positives.
 const FILTER_BITS_PER_KEY: f64 = 10.0;
 /// Threads that flush. The pool belongs to the process, and each database runs one flush at a time.
 /// With a single thread, the state's flush would wait while the log's rate limiter sleeps.
@@ -184,31 +184,25 @@ pub(crate) fn open_after(
     let mut env = Env::new().map_err(|source| open_error(data_dir, source))?;
     env.set_high_priority_background_threads(FLUSH_THREADS);
     env.set_low_priority_background_threads(COMPACTION_THREADS);
-    let log_options = options(budget, &env, &blocks(&cache));
-    let state_options = options(budget, &env, &filtered_blocks(&cache));
+    let options = options(budget, &env, &filtered_blocks(&cache));
     let (log_path, state_path) = (data_dir.join(LOG_DIRECTORY), data_dir.join(STATE_DIRECTORY));
     check(
-        LogDb::open_read_only(&log_path, &log_options, budget, owner)?.as_ref(),
-        StateDb::open_read_only(&state_path, &state_options)?.as_ref(),
+        LogDb::open_read_only(&log_path, &options, budget, owner)?.as_ref(),
+        StateDb::open_read_only(&state_path, &options)?.as_ref(),
     )?;
-    let log = LogDb::open(log_path, &log_options, budget, owner)?;
+    let log = LogDb::open(log_path, &options, budget, owner)?;
     let shard_memory = budget.per_shard(owner.shards);
     let level_bytes = FILES_OF_A_LEVEL.saturating_mul(budget.table_file_bytes);
-    let state = StateDb::open(state_path, &state_options, shard_memory, level_bytes)?;
+    let state = StateDb::open(state_path, &options, shard_memory, level_bytes)?;
     Ok((log, state))
-}
-
-fn blocks(cache: &Cache) -> BlockBasedOptions {
-    let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(cache);
-    blocks.set_cache_index_and_filter_blocks(true);
-    blocks
 }
 
 /// Returns the table format for point reads. The index and filter of a whole file would exceed a
 /// shard of a small cache, and be read again for each row, so both are partitioned.
 fn filtered_blocks(cache: &Cache) -> BlockBasedOptions {
-    let mut blocks = blocks(cache);
+    let mut blocks = BlockBasedOptions::default();
+    blocks.set_block_cache(cache);
+    blocks.set_cache_index_and_filter_blocks(true);
     let is_block_based = false;
     blocks.set_bloom_filter(FILTER_BITS_PER_KEY, is_block_based);
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);

@@ -188,10 +188,10 @@ impl LocalHistory {
 
     /// Returns the id and hash of a committed entry, if it is in the log and contains commands.
     fn sample(&self, shard: ShardId, index: u64) -> Option<(EntryId, u64)> {
-        let entry = self.log.upgrade()?.first_entry(shard, index).ok()??;
+        let entry = self.log.upgrade()?.entry(shard, index).ok()??;
         let id = EntryId::from(entry.log_id);
         // An uncommitted entry stays on disk until the write that replaces it is done.
-        let is_committed = id.index == index && self.with_lineage(shard, |own| own.admits(id));
+        let is_committed = self.with_lineage(shard, |own| own.admits(id));
         match entry.payload {
             EntryPayload::Normal(proposal) if is_committed => Some((id, proposal.hash())),
             EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => None,

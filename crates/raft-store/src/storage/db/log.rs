@@ -10,7 +10,8 @@ use super::{Item, WritePressure, size_property, write_pressure};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::storage::entry::{
-    EntryError, decode_entry, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
+    EntryError, decode_entry, entry_memory_bytes, log_id_from_wire, log_id_to_wire, vote_from_wire,
+    vote_to_wire,
 };
 use crate::storage::error::StoreError;
 use crate::storage::type_config::{Entry, LogId, Vote};
@@ -125,7 +126,7 @@ impl LogDb {
         Ok(entry.committed)
     }
 
-    /// Returns the first entry of a shard's log at or after `start`.
+    /// Returns the first entry of a shard's log at or after `start`. Costs far more than [`Self::entry`].
     pub(crate) fn first_entry(
         &self,
         shard: ShardId,
@@ -152,27 +153,29 @@ impl LogDb {
         end: u64,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StoreError> {
-        let first = log_key(shard, ENTRY, start);
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        options.set_iterate_upper_bound(log_key(shard, ENTRY, end));
-        let items = self
-            .db
-            .iterator_opt(IteratorMode::From(&first, Direction::Forward), options);
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for (item, index) in items.zip(start..) {
-            bytes += item.as_ref().map_or(0, |(_, value)| value.len());
-            let entry = self.entry_of(shard, item)?;
-            if entry.log_id.index != index {
+        for index in start..end {
+            let Some(entry) = self.entry(shard, index)? else {
                 break;
-            }
+            };
+            bytes += entry_memory_bytes(&entry);
             entries.push(entry);
             if bytes >= bytes_max {
                 break;
             }
         }
         Ok(entries)
+    }
+
+    /// Reads one entry. Unlike a lookup, an iterator would load a block from each of the many level-0 files,
+    /// and a block is as large as its largest entry.
+    pub(crate) fn entry(&self, shard: ShardId, index: u64) -> Result<Option<Entry>, StoreError> {
+        let value = self.db.get(log_key(shard, ENTRY, index));
+        let value = value.map_err(|source| self.read_error(shard, source))?;
+        value
+            .map(|value| self.decoded(shard, value.into()))
+            .transpose()
     }
 
     /// Returns the approximate size of a shard's entries on disk, excluding those not yet flushed.
@@ -243,8 +246,11 @@ impl LogDb {
         item: Result<Item, rocksdb::Error>,
     ) -> Result<Entry, StoreError> {
         let (_, value) = item.map_err(|source| self.read_error(shard, source))?;
-        decode_entry(Bytes::from(value))
-            .map_err(|source| self.record_error("log entry", shard, source))
+        self.decoded(shard, value.into())
+    }
+
+    fn decoded(&self, shard: ShardId, bytes: Bytes) -> Result<Entry, StoreError> {
+        decode_entry(bytes).map_err(|source| self.record_error("log entry", shard, source))
     }
 
     fn get(&self, shard: ShardId, kind: u8) -> Result<Option<Vec<u8>>, StoreError> {
@@ -313,6 +319,7 @@ mod tests {
     use codec::Timestamp;
     use openraft::EntryPayload;
     use openraft::vote::RaftLeaderId;
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
     use super::*;
     use crate::model::batch::{Batch, ProposerId};
@@ -376,6 +383,39 @@ mod tests {
         }
         let left = log.disk_bytes();
         assert!(left < 200_000, "{left} bytes of a million");
+    }
+
+    #[test]
+    fn reading_an_entry_does_not_load_the_large_entries_of_other_files() {
+        const FILES: u64 = 12;
+        const ENTRY_BYTES: usize = 100_000;
+        let directory = tempfile::tempdir().unwrap();
+        let owner = Owner {
+            cluster: "test".to_owned(),
+            node: NodeId(1),
+            shards: 3,
+        };
+        let budget = StorageSizes::new(1 << 20);
+        let (log, _state) = crate::storage::db::open(directory.path(), budget, &owner).unwrap();
+        for index in 0..FILES {
+            let mut batch = LogBatch::default();
+            for shard in (0..owner.shards).map(ShardId) {
+                batch.put_entry(shard, index, &encode_entry(&entry(index, ENTRY_BYTES)));
+            }
+            log.write_synced(batch).unwrap();
+            log.db.flush().unwrap();
+        }
+
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut counters = PerfContext::default();
+        counters.reset();
+        let entries = log.entries(ShardId(1), 0, FILES, 1).unwrap();
+        assert_eq!(entries, [entry(0, ENTRY_BYTES)]);
+        let read_bytes = usize::try_from(counters.metric(PerfMetric::BlockReadByte)).unwrap();
+        assert!(
+            (ENTRY_BYTES..3 * ENTRY_BYTES).contains(&read_bytes),
+            "{read_bytes} bytes"
+        );
     }
 
     /// A file that is closed only after it was recycled loses its new writes.
