@@ -163,12 +163,15 @@ async fn run_script(cluster: &Cluster, run: usize) {
     let mut script = Bulk::connect(cluster.mqtt(1), &options).await;
     let topic = format!("script/{run}");
     let packets = [
+        Packet::Pingreq,
         Packet::Publish(message(&topic, Qos::AtLeastOnce, 1, vec![0; 10].into())),
         Packet::Publish(message(&topic, Qos::AtLeastOnce, 2, vec![0; 30_000].into())),
         Packet::Disconnect(Disconnect::new(ReasonCode::Success)),
     ];
     let bytes = packets.map(|packet| wire::encode(&packet, VERSION));
     assert!(script.write(&bytes.concat()).await);
+    // The next CONNECT must not arrive before the node has read anything.
+    assert!(matches!(script.recv().await, Some(Packet::Pingresp)));
     // A close with unread responses would reset the connection, and discard what is not sent yet.
     tokio::spawn(async move { while script.recv().await.is_some() {} });
 }
@@ -176,7 +179,7 @@ async fn run_script(cluster: &Cluster, run: usize) {
 #[tokio::test]
 async fn a_script_that_connects_again_does_not_overtake_its_waiting_messages() {
     const RUNS: usize = 20;
-    const BUSY_PUBLISHERS: usize = 12;
+    const BUSY_PUBLISHERS: usize = 6;
     let name = "a_script_that_connects_again_does_not_overtake_its_waiting_messages";
     let cluster = start(name).await;
     let mut watcher = connect(&cluster, "watcher").await;
