@@ -64,7 +64,7 @@ impl RaftService {
     /// [`server_builder`].
     #[must_use]
     pub fn new(shards: Arc<Shards>) -> RaftServer<Self> {
-        let budget = ReceiveBudget::new();
+        let budget = ReceiveBudget::new(shards.pending_log_bytes_max());
         RaftServer::new(Self { shards, budget })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -485,7 +485,7 @@ mod tests {
         let shards = single_node(directory.path()).await;
         let service = RaftService {
             shards: Arc::clone(&shards),
-            budget: ReceiveBudget::new(),
+            budget: ReceiveBudget::new(shards.pending_log_bytes_max()),
         };
         for request in [
             vote("other", 1),
@@ -512,7 +512,7 @@ mod tests {
         let shards = single_node(directory.path()).await;
         let service = RaftService {
             shards: Arc::clone(&shards),
-            budget: ReceiveBudget::new(),
+            budget: ReceiveBudget::new(shards.pending_log_bytes_max()),
         };
         let raft = shards.shard(ShardId::ZERO).unwrap().raft();
         let wait = raft.wait(Some(Duration::from_secs(60)));

@@ -257,6 +257,11 @@ impl Shards {
         &self.history
     }
 
+    /// Returns the memory limit for the entries of all shards that wait to be written to the log.
+    pub(crate) fn pending_log_bytes_max(&self) -> u32 {
+        self.log.pending_bytes_max()
+    }
+
     /// Returns the replica ID of this node's log.
     #[must_use]
     pub fn own(&self) -> ReplicaId {

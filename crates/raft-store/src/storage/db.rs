@@ -95,6 +95,10 @@ const FILES_OF_A_LEVEL: u64 = 4;
 /// The range of the unsaved bytes at which a shard saves its state.
 const SAVE_AFTER_BYTES_MIN: u64 = 256 << 10;
 const SAVE_AFTER_BYTES_MAX: u64 = 8 << 20;
+/// The range of the limit on pending log entries. The upper end is about what a fast network delivers during a
+/// slow fsync.
+const PENDING_LOG_BYTES_MIN: u32 = 16 << 20;
+const PENDING_LOG_BYTES_MAX: u32 = 64 << 20;
 
 impl StorageSizes {
     /// Returns the default budget with the given block cache size.
@@ -132,6 +136,14 @@ impl StorageSizes {
             log_files_before_merge: i32::try_from(log_files).unwrap_or(i32::MAX),
             ..self
         }
+    }
+
+    /// Returns the limit on entries that wait for the log's next write. That write copies them several times,
+    /// so the limit follows the node's memory, as the log tails do.
+    fn pending_log_bytes(self) -> u32 {
+        u32::try_from(self.log_tail_bytes.saturating_mul(4))
+            .unwrap_or(u32::MAX)
+            .clamp(PENDING_LOG_BYTES_MIN, PENDING_LOG_BYTES_MAX)
     }
 
     /// Divides the memory for the state among the shards. Their unsaved changes may together take twice as
@@ -313,6 +325,18 @@ fn size_property(db: &DB) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pending_log_entries_follow_the_memory_within_bounds() {
+        let in_mib = |tail_mib: usize| {
+            let sizes = StorageSizes {
+                log_tail_bytes: tail_mib << 20,
+                ..StorageSizes::new(1 << 20)
+            };
+            sizes.pending_log_bytes() >> 20
+        };
+        assert_eq!([0, 4, 8, 16, 32].map(in_mib), [16, 16, 32, 64, 64]);
+    }
 
     #[test]
     fn the_shards_of_a_node_share_the_memory_for_unsaved_changes() {

@@ -7,8 +7,8 @@
 //! - **The first failure is final.** The kernel may have dropped the pages of a failed fsync, so a
 //!   successful retry proves nothing. Every later write fails with the same reason.
 //!
-//! At most [`JOBS_MAX`] writes and [`QUEUED_BYTES_MAX`] bytes are queued. Beyond that, backpressure
-//! applies to the Raft cores, and through them to the proposers.
+//! At most [`JOBS_MAX`] writes and [`LogDb::pending_bytes_max`] bytes are queued. Beyond that,
+//! backpressure applies to the Raft cores, and through them to the proposers.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,14 +27,14 @@ use crate::storage::type_config::{LogId, TypeConfig, Vote};
 
 /// Maximum number of queued writes, over all shards.
 const JOBS_MAX: usize = 1024;
-/// Maximum bytes of queued entries, over all shards. A single larger write is admitted alone.
-const QUEUED_BYTES_MAX: u32 = 64 << 20;
 
 /// Submits writes to the log writer thread. Clones share the thread.
 #[derive(Clone)]
 pub struct LogWriter {
     jobs: mpsc::Sender<Job>,
     budget: Arc<Semaphore>,
+    /// The size of `budget`. A single larger write is admitted alone.
+    budget_bytes: u32,
     status: Arc<Status>,
 }
 
@@ -118,6 +118,7 @@ impl LogWriter {
             fail_next: std::sync::atomic::AtomicBool::new(false),
         });
         let path = db.path().to_owned();
+        let budget_bytes = db.pending_bytes_max();
         let thread = Thread {
             db,
             waiting,
@@ -128,12 +129,13 @@ impl LogWriter {
             .spawn(move || thread.run());
         let thread = thread.map_err(|source| StoreError::Directory { path, source })?;
         let budget = Arc::new(Semaphore::new(
-            usize::try_from(QUEUED_BYTES_MAX).unwrap_or(Semaphore::MAX_PERMITS),
+            usize::try_from(budget_bytes).unwrap_or(Semaphore::MAX_PERMITS),
         ));
         Ok((
             Self {
                 jobs,
                 budget,
+                budget_bytes,
                 status,
             },
             LogWriterThread(thread),
@@ -151,7 +153,7 @@ impl LogWriter {
         };
         let bytes = u32::try_from(bytes)
             .unwrap_or(u32::MAX)
-            .min(QUEUED_BYTES_MAX);
+            .min(self.budget_bytes);
         let Ok(budget) = Arc::clone(&self.budget).acquire_many_owned(bytes).await else {
             return Err(self.status.error());
         };

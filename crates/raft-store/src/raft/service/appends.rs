@@ -23,9 +23,6 @@ use crate::raft::shards::Shards;
 use crate::storage::entry::entry_memory_bytes;
 use crate::storage::history::Marks;
 
-/// Maximum bytes of received entries that are not in the log yet, over all shards: about what a
-/// fast network delivers during a slow fsync.
-const RECEIVE_BUDGET_BYTES: u32 = 64 << 20;
 /// On an almost full disk, appends from this size on are accepted at [`FULL_DISK_BYTES_PER_SECOND`].
 /// A node that catches up would otherwise fill the disk faster than it can free the space of its old
 /// state and log. Smaller appends, such as acknowledgements, are never delayed.
@@ -35,12 +32,18 @@ const FULL_DISK_BYTES_PER_SECOND: u32 = 4 << 20;
 /// The memory budget for received entries that are not in the log yet, over all shards. While the
 /// disk is stalled, no more entries are read from any stream, however often they are resent.
 #[derive(Clone)]
-pub(super) struct ReceiveBudget(Arc<Semaphore>);
+pub(super) struct ReceiveBudget {
+    free: Arc<Semaphore>,
+    bytes_max: u32,
+}
 
 impl ReceiveBudget {
-    pub(super) fn new() -> Self {
-        let bytes = usize::try_from(RECEIVE_BUDGET_BYTES).unwrap_or(Semaphore::MAX_PERMITS);
-        Self(Arc::new(Semaphore::new(bytes)))
+    pub(super) fn new(bytes_max: u32) -> Self {
+        let permits = usize::try_from(bytes_max).unwrap_or(Semaphore::MAX_PERMITS);
+        Self {
+            free: Arc::new(Semaphore::new(permits)),
+            bytes_max,
+        }
     }
 
     /// Reserves memory for an append; `None` if it has no entries. An append larger than the whole
@@ -50,7 +53,7 @@ impl ReceiveBudget {
             return None;
         }
         let bytes = bytes_of(append);
-        let permit = Arc::clone(&self.0).acquire_many_owned(bytes.min(RECEIVE_BUDGET_BYTES));
+        let permit = Arc::clone(&self.free).acquire_many_owned(bytes.min(self.bytes_max));
         // The semaphore is never closed.
         permit.await.ok()
     }
@@ -270,14 +273,14 @@ mod tests {
 
     #[tokio::test]
     async fn accepted_appends_keep_their_permits_after_the_sender_disconnects() {
-        let budget = ReceiveBudget::new();
-        let all = budget.0.available_permits();
+        let budget = ReceiveBudget::new(16 << 20);
+        let all = budget.free.available_permits();
         let append = append_from_wire(request(Some(4), &[5])).unwrap();
         let pending = Arc::new(PendingAppends::default());
         for _ in 0..2 {
             pending.add(budget.reserve(&append).await);
         }
-        let taken = all - budget.0.available_permits();
+        let taken = all - budget.free.available_permits();
         assert!(taken > 0);
         let (core, responses) = mpsc::channel::<AppendReply>(2);
         let responses = stream::unfold(responses, |mut responses| async move {
@@ -287,12 +290,12 @@ mod tests {
             responses: Some(responses.boxed()),
             pending,
         });
-        assert_eq!(all - budget.0.available_permits(), taken);
+        assert_eq!(all - budget.free.available_permits(), taken);
 
         core.send(Err(Status::unavailable("one"))).await.unwrap();
         core.send(Err(Status::unavailable("two"))).await.unwrap();
         drop(core);
         let whole = u32::try_from(all).unwrap();
-        drop(budget.0.acquire_many(whole).await.unwrap());
+        drop(budget.free.acquire_many(whole).await.unwrap());
     }
 }

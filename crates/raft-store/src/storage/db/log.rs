@@ -43,6 +43,7 @@ pub struct LogDb {
     db: DB,
     path: PathBuf,
     tail_bytes_max: usize,
+    pending_bytes_max: u32,
 }
 
 impl LogDb {
@@ -238,6 +239,11 @@ impl LogDb {
     /// Returns the memory limit for the tail of one shard's log.
     pub(crate) fn tail_bytes_max(&self) -> usize {
         self.tail_bytes_max
+    }
+
+    /// Returns the memory limit for the entries of all shards that wait to be written.
+    pub(crate) fn pending_bytes_max(&self) -> u32 {
+        self.pending_bytes_max
     }
 
     fn entry_of(

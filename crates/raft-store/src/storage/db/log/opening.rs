@@ -52,6 +52,7 @@ impl LogDb {
             db: read_only::open(path, &tuned(options, budget))?,
             path: path.to_owned(),
             tail_bytes_max: 0,
+            pending_bytes_max: budget.pending_log_bytes(),
         };
         log.check_owner(owner)?;
         Ok(Some(log))
@@ -73,6 +74,7 @@ impl LogDb {
             db,
             path,
             tail_bytes_max: budget.log_tail_bytes / usize::from(owner.shards.max(1)),
+            pending_bytes_max: budget.pending_log_bytes(),
         };
         log.write_owner(owner)?;
         Ok(log)
