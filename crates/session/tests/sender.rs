@@ -22,6 +22,7 @@ struct World {
     bounds: Bounds,
     extent: Extent,
     stored_version: Option<u64>,
+    applied_version: u64,
     /// The message that every reference stands for.
     stored: Option<Arc<StoredMessage>>,
     has_read_error: bool,
@@ -81,6 +82,9 @@ impl Facts for World {
     }
     fn stored_version(&self, _: &TopicName) -> Option<u64> {
         self.stored_version
+    }
+    fn applied_version(&self, _: &TopicName) -> u64 {
+        self.applied_version
     }
     fn has_unplaced_values(&self, _: &StoredMessage) -> bool {
         false
@@ -173,6 +177,7 @@ impl Tested {
             bounds,
             extent: Extent::default(),
             stored_version: None,
+            applied_version: 0,
             stored: None,
             has_read_error: false,
         };
@@ -426,6 +431,31 @@ fn a_read_covers_no_topic_of_a_subscription_that_ended_after_its_subscribe_arriv
         });
         assert_eq!(tested.live("t", Some(3), Qos::AtMostOnce), "t=3");
         assert_eq!(tested.live("u", Some(4), Qos::AtMostOnce), outputs);
+    }
+}
+
+#[test]
+fn a_cleared_value_is_dropped_although_the_wait_for_the_barrier_has_ended() {
+    // The replica has cleared the topic, lacks the value, or still has the value.
+    for (applied_version, stored_version, is_dropped) in
+        [(5, None, true), (3, None, false), (5, Some(4), false)]
+    {
+        let mut tested = Tested::new(2);
+        tested.world.bounds.early = (0, 0);
+        tested.world.applied_version = applied_version;
+        tested.world.stored_version = stored_version;
+        tested.subscribe(1, ["t".to_owned()]);
+        assert_eq!(tested.live("t", None, Qos::AtMostOnce), "repeat 1");
+
+        let live = tested.live("t", Some(4), Qos::AtMostOnce);
+        assert_eq!(live, if is_dropped { "Superseded" } else { "t=4" });
+        let assigned = tested.apply(Input::Assigned {
+            position: 1,
+            packet_id: id(1),
+            delivery: delivery("t", Qos::AtLeastOnce, Some(4)),
+        });
+        assert_eq!(assigned.contains("Superseded"), is_dropped, "{assigned}");
+        assert_eq!(assigned.contains("PUBLISH 1"), !is_dropped, "{assigned}");
     }
 }
 

@@ -176,6 +176,14 @@ impl Facts for ConnectionFacts<'_> {
         shard.with_machine(|machine| machine.retained_version(topic))
     }
 
+    fn applied_version(&self, topic: &TopicName) -> u64 {
+        let cluster = &self.broker.cluster;
+        let Some(shard) = cluster.shards.shard(cluster.shard_of_topic(topic)) else {
+            return 0;
+        };
+        shard.with_machine(raft_store::Machine::newest_retained_version)
+    }
+
     fn has_unplaced_values(&self, stored: &StoredMessage) -> bool {
         if self.retained.is_delivering() {
             return true;

@@ -148,6 +148,10 @@ impl Facts for Surroundings<'_> {
         self.replica.retained_version(topic)
     }
 
+    fn applied_version(&self, _: &TopicName) -> u64 {
+        self.replica.newest_retained_version()
+    }
+
     fn has_unplaced_values(&self, message: &StoredMessage) -> bool {
         let has_older = |version| {
             self.replica

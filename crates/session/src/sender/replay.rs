@@ -4,7 +4,8 @@
 //! SUBSCRIBE arrived. Whatever another subscription is owed stays in its order.
 //! - A retained value that was stored before the read's barrier is *covered*: its publisher started
 //!   before the SUBACK, and the read yields that value, a newer one or, after a deletion, none. Its
-//!   live copy is dropped.
+//!   live copy is dropped. While the barrier is pending, the same happens to a value whose topic has
+//!   since been cleared, because the subscription may have started too late for the deletion.
 //! - Any other live message that arrives during the read is *early*, and waits until the retained
 //!   messages have been sent. One that has a packet ID is *postponed*, within half of the window.
 //!   At a bound, or if the read stalls, all are released and interleave with the rest of the read.
@@ -107,6 +108,8 @@ struct Match<'a> {
     /// Whether one of them has Retain As Published.
     keeps_retain: bool,
     is_covered: bool,
+    /// Whether the barrier is pending, and the message is a value that has since been cleared.
+    is_cleared: bool,
 }
 
 impl Read {
@@ -131,7 +134,8 @@ impl Read {
         let is_covered = message
             .retained_version
             .is_some_and(|version| newest() >= Some(&version));
-        if !is_covered && !self.blocks_live() {
+        let is_cleared = self.newest.is_empty() && disposition::is_cleared(message, context);
+        if !is_covered && !is_cleared && !self.blocks_live() {
             return None;
         }
         let mut found = Match {
@@ -139,6 +143,7 @@ impl Read {
             filters: 0,
             keeps_retain: false,
             is_covered,
+            is_cleared,
         };
         for (filter, keeps_retain) in &self.filters {
             if context.facts.covers(filter, topic) {

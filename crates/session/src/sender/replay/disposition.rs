@@ -25,6 +25,9 @@ impl Sender {
         if !replay.is_only_match(&found, &message.message.topic, context) {
             return Disposition::Send;
         }
+        if found.is_cleared {
+            return Disposition::Dropped(Loss::Superseded);
+        }
         if found.is_covered
             && let Some(dropped) = drop_covered(message, true, context)
         {
@@ -64,6 +67,9 @@ impl Sender {
         if is_stored_copy || !replay.is_only_match(&found, topic, context) {
             return Disposition::Send;
         }
+        if found.is_cleared {
+            return Disposition::Dropped(Loss::Superseded);
+        }
         if found.is_covered
             && let Some(dropped) = drop_covered(message, is_sent, context)
         {
@@ -81,6 +87,18 @@ impl Sender {
         }
         Disposition::Early
     }
+}
+
+/// Returns whether the local replica has stored this retained value, and has no value for its topic now.
+pub(super) fn is_cleared(message: &StoredMessage, context: &Context<'_>) -> bool {
+    let Some(version) = message.retained_version else {
+        return false;
+    };
+    let topic = &message.message.topic;
+    // The replica advances meanwhile, so it must have the value before the topic is looked up.
+    !message.message.payload.is_empty()
+        && context.facts.applied_version(topic) >= version
+        && context.facts.stored_version(topic).is_none()
 }
 
 /// Returns how the live copy of a covered value is dropped, or `None` if it must be sent. `is_sent`
