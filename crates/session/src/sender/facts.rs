@@ -75,8 +75,11 @@ pub trait Facts {
     /// Returns the version of a topic's retained message, if it has one.
     fn stored_version(&self, topic: &TopicName) -> Option<u64>;
 
-    /// Returns the newest retained version that the local replica of a topic's shard has applied.
-    fn applied_version(&self, topic: &TopicName) -> u64;
+    /// Returns the newest retained version that the local replica of a topic's shard has applied, or
+    /// 0 if that version is unknown.
+    fn applied_version(&self, _topic: &TopicName) -> u64 {
+        0
+    }
 
     /// Returns whether older values of this message's topic may still be on their way to the
     /// session's queue, for example in a deferred fan-out. The message must not overtake them.
