@@ -413,6 +413,22 @@ fn a_read_covers_its_values_for_a_minute_and_only_if_the_suback_waited_for_its_b
 }
 
 #[test]
+fn a_delayed_read_covers_only_the_values_that_were_stored_before_its_suback() {
+    let mut tested = Tested::new(1);
+    tested.subscribe(1, ["t".to_owned()]);
+    let started = |version| Input::ReadStarted {
+        read: 1,
+        newest: vec![version],
+    };
+    tested.apply(started(5));
+    tested.apply(Input::ReadDelayed { read: 1 });
+    assert_eq!(tested.live("t", Some(4), Qos::AtMostOnce), "Superseded");
+    assert_eq!(tested.live("t", Some(6), Qos::AtMostOnce), "t=6");
+    tested.apply(started(9));
+    assert_eq!(tested.live("t", Some(7), Qos::AtMostOnce), "t=7");
+}
+
+#[test]
 fn a_read_covers_no_topic_of_a_subscription_that_ended_after_its_subscribe_arrived() {
     let filter = |text: &str| TopicFilter::try_from(text).unwrap();
     // With more ended subscriptions than are tracked, it covers nothing.

@@ -17,7 +17,7 @@ const READ: u64 = 7;
 const NEW: &str = "new/#";
 /// The topic of the older subscription.
 const OLD: &str = "new/0";
-/// Added to the number of its stored copy, which the client gets beside the live one.
+/// Added to the number of a stored copy that the client may get beside the live one.
 const COPY: u64 = 1 << 40;
 
 /// The publisher's side, and the progress of the read.
@@ -25,6 +25,10 @@ const COPY: u64 = 1 << 40;
 struct Replay {
     keeps_retain: bool,
     has_old: bool,
+    /// Whether the SUBACK does not wait for the barrier.
+    is_delayed: bool,
+    /// The newest version of the local replica when a delayed SUBACK was sent.
+    newest_at_suback: Option<u64>,
     /// The subscriptions that were removed before the new one took effect.
     ended: Vec<TopicFilter>,
     /// Stored, and not yet routed.
@@ -52,6 +56,7 @@ impl Run {
         let replay = &mut Replay {
             keeps_retain,
             has_old,
+            is_delayed: self.random.below(4) == 0,
             ..Replay::default()
         };
         if has_old {
@@ -148,6 +153,17 @@ impl Run {
         connection.is_woken = true;
     }
 
+    fn delay_read(&mut self, replay: &mut Replay) {
+        let replica = &self.cluster.nodes[self.connections.last().unwrap().node].replica;
+        let newest = replica.newest_retained_version();
+        replay.newest_at_suback = Some(newest);
+        self.inform(Input::ReadStarted {
+            read: READ,
+            newest: vec![newest],
+        });
+        self.inform(Input::ReadDelayed { read: READ });
+    }
+
     fn on_response(
         &mut self,
         replay: &mut Replay,
@@ -163,6 +179,9 @@ impl Run {
                     filters: vec![(filter(NEW), replay.keeps_retain)],
                     ended: replay.ended.clone(),
                 });
+                if replay.is_delayed {
+                    self.delay_read(replay);
+                }
                 self.propose(Command::Barrier);
             }
             Response::RetainedSet { version } => {
@@ -199,7 +218,8 @@ impl Run {
         for stored in page.messages {
             let (mut message, version) = (stored.message.clone(), stored.retained_version.unwrap());
             replay.after = Some(message.topic.clone());
-            if replay.has_old && message.topic.as_str() == OLD {
+            let follows_suback = replay.newest_at_suback.is_some_and(|it| it < version);
+            if follows_suback || (replay.has_old && message.topic.as_str() == OLD) {
                 message.payload = (number_of(&message).unwrap() + COPY)
                     .to_be_bytes()
                     .to_vec()
@@ -254,15 +274,23 @@ impl Run {
         replay
             .stored
             .retain(|topic, _| !replay.has_old || topic != OLD);
-        let mut last = BTreeMap::new();
-        for value in new.iter().filter(|it| replay.values.contains(&it.number)) {
-            assert!(
-                last.insert(value.topic.clone(), value.number) < Some(value.number),
-                "G13: {value:?}"
-            );
+        let (mut last, mut newest) = (BTreeMap::new(), BTreeMap::new());
+        for value in &new {
+            let number = value.number % COPY;
+            if !replay.values.contains(&number) {
+                continue;
+            }
+            last.insert(value.topic.clone(), number);
+            // Messages that follow a delayed SUBACK are owed, even after the stored copy of a newer one.
+            let is_in_order = if value.number < COPY {
+                newest.insert(&value.topic, number) < Some(number)
+            } else {
+                newest.get(&value.topic) <= Some(&number)
+            };
+            assert!(is_in_order, "G13: {value:?}");
         }
         assert_eq!(last, replay.stored, "G13: the last values");
-        if !is_bounded && !replay.keeps_retain {
+        if !is_bounded && !replay.is_delayed && !replay.keeps_retain {
             assert!(
                 new.is_sorted_by_key(|it| !it.retain),
                 "a live message came first: {new:?}"

@@ -5,7 +5,8 @@
 //! - A retained value that was stored before the read's barrier is *covered*: its publisher started
 //!   before the SUBACK, and the read yields that value, a newer one or, after a deletion, none. Its
 //!   live copy is dropped. While the barrier is pending, the same happens to a value whose topic has
-//!   since been cleared, because the subscription may have started too late for the deletion.
+//!   since been cleared, because the subscription may have started too late for the deletion. If the
+//!   SUBACK cannot wait for the barrier, the read covers what the local replica has stored by then.
 //! - Any other live message that arrives during the read is *early*, and waits until the retained
 //!   messages have been sent. One that has a packet ID is *postponed*, within half of the window.
 //!   At a bound, or if the read stalls, all are released and interleave with the rest of the read.
@@ -73,7 +74,7 @@ struct Read {
     filters: Vec<(TopicFilter, bool)>,
     /// Deliveries below this position predate the subscriptions.
     from: u64,
-    /// The newest version that the read covers, by shard; empty until its barriers have completed.
+    /// The newest version that the read covers, by shard; empty until its SUBACK is sent.
     newest: Vec<u64>,
     phase: Phase,
 }
@@ -316,7 +317,7 @@ impl Sender {
         context: &mut Context<'_>,
     ) {
         self.change_reads(context, |read| {
-            if read.id == id {
+            if read.id == id && read.newest.is_empty() {
                 read.newest = mem::take(&mut newest);
             }
             true
@@ -335,10 +336,12 @@ impl Sender {
         }
     }
 
-    /// Forgets a read whose SUBACK was sent before its barriers. It may cover values that were
-    /// published after the SUBACK, and their live copies must not be dropped.
+    /// Ends the wait for a read whose SUBACK was sent before its barriers. The barriers may follow
+    /// values that were published after the SUBACK, and whose live copies must not be dropped. The read
+    /// therefore keeps only the versions that it covers already, and is forgotten if it has none.
     pub(super) fn on_read_delayed(&mut self, id: u64, context: &mut Context<'_>) {
-        self.change_reads(context, |read| read.id != id);
+        self.change_reads(context, |read| read.id != id || !read.newest.is_empty());
+        self.unblock_live(context, |read| read.id == id);
     }
 
     /// Ends the wait for the reads whose messages have been sent, or for all if they have stalled.
