@@ -60,8 +60,6 @@ fi
 if [ "$purpose" = lint ]; then
     need "Python 3 with venv, to install cargo-deny, Ruff, mypy and MkDocs" python3-venv has_venv
     need "ShellCheck" shellcheck has shellcheck
-    need "Node.js, to run Biome" nodejs has node
-    need "npm, to install Biome" npm has npm
 fi
 if [ "$purpose" = test ]; then
     need "a C compiler, for the disk fault shim and a client" gcc compiles_c
@@ -72,8 +70,6 @@ if [ "$purpose" = test ]; then
     need "OpenSSL, to create certificates as PostgreSQL's manual does" openssl has openssl
     need "the Eclipse Paho C client" libpaho-mqtt-dev has_paho_c
     need "Python 3 with venv, for the clients paho-mqtt and aiomqtt" python3-venv has_venv
-    need "Node.js, for the client mqtt.js" nodejs has node
-    need "npm, to install mqtt.js and playwright-core" npm has npm
     need "Chromium, to test the dashboard" chromium has chromium
     if ! has chromium >/dev/null && has apt-get >/dev/null; then
         # Chromium depends on a session bus, and apt's default choice would install systemd.
@@ -149,6 +145,16 @@ fi
 
 # Prints the highest version number.
 newest() { printf '%s\n' "$@" | sort -V | tail -n 1; }
+
+# Node.js runs Biome, mqtt.js and the browser tests. The packages of Debian and Ubuntu are too old.
+if [ "$purpose" = lint ] || [ "$purpose" = test ]; then
+    required="$(cat .node-version)"
+    found="$(node --print process.versions.node 2>/dev/null || echo 0)"
+    if [ "$(newest "$found" "$required")" != "$found" ] || ! has npm >/dev/null; then
+        echo "setup: install Node.js $required or newer with npm, then try again." >&2
+        exit 1
+    fi
+fi
 
 required="$(sed -n 's/^channel = "\(.*\)"/\1/p' rust-toolchain.toml)"
 if ! command -v cargo >/dev/null 2>&1; then

@@ -21,6 +21,9 @@ jobs:
         with:
           # The upgrade tests build the previous release from the history.
           fetch-depth: 0
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: .node-version
       # Kubernetes and actionlint come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/cache@v4

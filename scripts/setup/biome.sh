@@ -5,13 +5,13 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
-version="2.6.11"
+version="2.6.13"
 directory="$HOLDFAST_CACHE/biome/$version"
 program="$directory/node_modules/.bin/biome"
 
 if ! "$program" --version >/dev/null 2>&1; then
     if ! command -v npm >/dev/null; then
-        echo "biome: npm is not installed: run scripts/setup.sh lint" >&2
+        echo "biome: npm is not installed: install Node.js with npm" >&2
         exit 1
     fi
     rm -rf "$directory"

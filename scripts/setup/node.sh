@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
-requirements=(mqtt@5.16.0 playwright-core@1.64.1)
+requirements=(mqtt@5.18.1 playwright-core@1.66.1)
 directory="$HOLDFAST_CACHE/node/${requirements[0]}+${requirements[1]}"
 modules="$directory/node_modules"
 
