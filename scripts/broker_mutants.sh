@@ -28,12 +28,11 @@ python3 scripts/broker_mutants.py copy "$copy"
 # Borrow the compiled dependencies, to avoid rebuilding RocksDB. They take several gigabytes.
 trap 'rm -rf "$target"' EXIT
 rm -rf "$target"
-mkdir -p "$target/release/deps"
-if [ -d "$CARGO_TARGET_DIR/release/deps" ]; then
-    cp -a --reflink=auto "$CARGO_TARGET_DIR"/release/{.fingerprint,build} "$target/release/"
-    find "$CARGO_TARGET_DIR/release/deps" -type f \( -name 'lib*' -o -name '*.d' \) \
-        -regextype egrep ! -regex '.*/lib(codec|session|router|raft_store|liveness|node|benches|suites|testkit)-[^/]*' \
-        -exec cp -a --reflink=auto -t "$target/release/deps" {} +
+mkdir -p "$target/release/build"
+if [ -d "$CARGO_TARGET_DIR/release/build" ]; then
+    find "$CARGO_TARGET_DIR/release/build" -mindepth 1 -maxdepth 1 \
+        -regextype egrep ! -regex '.*/(codec|session|router|raft-store|liveness|node|benches|suites|testkit)' \
+        -exec cp -a --reflink=auto -t "$target/release/build" {} +
 fi
 (cd "$copy" && CARGO_TARGET_DIR="$target" scripts/cargo.sh build --release --locked -p node --bin holdfast)
 mutants="$target/release/holdfast"

@@ -12,8 +12,8 @@ build_directory="${CARGO_BUILD_BUILD_DIR:-$CARGO_TARGET_DIR}${CARGO_BUILD_TARGET
 # The number of C++ files in RocksDB and its bindings, used only for the progress report.
 files_all=343
 
-rocksdb_out() { compgen -G "$build_directory/release/build/librocksdb-sys-*/out"; }
-rocksdb_is_built() { compgen -G "$build_directory/release/build/librocksdb-sys-*/out/librocksdb.a" >/dev/null; }
+rocksdb_out() { compgen -G "$build_directory/release/build/librocksdb-sys/*/out"; }
+rocksdb_is_built() { compgen -G "$build_directory/release/build/librocksdb-sys/*/out/librocksdb.a" >/dev/null; }
 
 show_progress() {
     local shown=0 files

@@ -10,10 +10,7 @@ cd "$(dirname "$0")/.."
 profile="${HOLDFAST_PROFILE:-dist}"
 broker=(--locked --package node --bin holdfast)
 if [ "$profile" = dist ]; then
-    ROCKSDB_LIB_DIR="$(
-        scripts/cargo.sh check --release "${broker[@]}" --message-format json-render-diagnostics |
-            sed -n 's|.*"out_dir":"\([^"]*/librocksdb-sys-[^"]*\)".*|\1|p'
-    )"
+    ROCKSDB_LIB_DIR="$(scripts/rocksdb.sh check)"
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 fi
 scripts/cargo.sh rustc --profile "$profile" "${broker[@]}" -- "$@"

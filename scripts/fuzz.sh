@@ -26,10 +26,8 @@ triple="$(rustc -vV | sed -n 's/^host: //p')"
 build_dir="$HOLDFAST_CACHE/fuzz/target"
 
 # Reuse RocksDB from the regular build instead of compiling it again.
-built_rocksdb() { compgen -G "$CARGO_TARGET_DIR/release/build/librocksdb-sys-*/out/librocksdb.a"; }
 use_built_rocksdb() {
-    built_rocksdb >/dev/null || scripts/cargo.sh build --release --locked -p rocksdb
-    ROCKSDB_LIB_DIR="$(dirname "$(built_rocksdb | xargs ls -t | head -n 1)")"
+    ROCKSDB_LIB_DIR="${ROCKSDB_LIB_DIR:-$(scripts/rocksdb.sh build)}"
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 }
 

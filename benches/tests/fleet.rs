@@ -6,13 +6,11 @@ use std::process::Command;
 #[test]
 #[ignore = "make test-full"]
 fn every_fleet_row_is_measured_and_verified() {
-    // Cargo builds both programs into the parent of this test's directory.
-    let test = std::env::current_exe().unwrap();
-    let programs = test.parent().and_then(Path::parent).unwrap();
-    let built = || programs.join("holdfast");
+    let bench = Path::new(env!("CARGO_BIN_EXE_holdfast-bench"));
+    let built = || bench.with_file_name("holdfast");
     let broker = std::env::var_os("HOLDFAST_TEST_BINARY").map_or_else(built, PathBuf::from);
     let directory = tempfile::tempdir().unwrap();
-    let output = Command::new(programs.join("holdfast-bench"))
+    let output = Command::new(bench)
         .args(["--only", "fleet", "--scale", "0.002", "--binary"])
         .arg(broker)
         .arg("--dir")

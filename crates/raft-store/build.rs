@@ -43,9 +43,9 @@ fn compile_checksums() -> Result<(), Box<dyn Error>> {
     use std::env::var;
 
     println!("cargo:rerun-if-env-changed=ROCKSDB_LIB_DIR");
-    // scripts/dist.sh passes the library that another profile has built from the same sources.
+    // scripts/rocksdb.sh provides the library that another profile has built from the same sources.
     let is_foreign =
-        var("ROCKSDB_LIB_DIR").is_ok_and(|path| !path.contains("/build/librocksdb-sys-"));
+        var("ROCKSDB_LIB_DIR").is_ok_and(|path| !path.contains("/build/librocksdb-sys/"));
     let (flag, files): (&str, &[&str]) = match var("CARGO_CFG_TARGET_ARCH")?.as_str() {
         "x86_64" => ("-msse4.2", &["crc32c.cc"]),
         "aarch64" => (

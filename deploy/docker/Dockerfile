@@ -47,7 +47,7 @@ FROM base AS prebuilt
 ARG BIN=dist/holdfast
 COPY ${BIN} /usr/local/bin/holdfast
 
-FROM ${ARCH}rust:1.95-bookworm AS build
+FROM ${ARCH}rust:1.100-bookworm AS build
 # RocksDB's bindings are generated with libclang.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends g++ libclang-dev make pkg-config \

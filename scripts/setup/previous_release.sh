@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `previous_release.sh COMMIT` prints the path of the broker binary of an earlier release. The first call builds
-# it from the repository's history, which takes a few minutes. Tests use a build with little optimization;
+# it from the repository's history, which takes about ten minutes. Tests use a build with little optimization;
 # `previous_release.sh --optimized COMMIT` compiles it like this checkout's release build, for benchmarks.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -31,16 +31,28 @@ export_source() {
     rm -rf "$directory"
     mkdir -p "$source"
     git archive "$commit" | tar -x -C "$source"
-    if [ "$commit" = 5d46e09 ]; then
-        # Its compiler flags and its features of syn differ from today's; either would recompile RocksDB.
-        rm "$source/.cargo/config.toml"
-        sed -i 's/^\[build-dependencies\]$/&\nsyn = { version = "2", features = ["full", "visit", "visit-mut"] }/' \
-            "$source/crates/node/Cargo.toml"
-    fi
+    # The toolchain that the release names may not be installed.
+    cp rust-toolchain.toml "$source"
+    # The compiler flags of the first release would recompile every dependency.
+    rm -f "$source/.cargo/config.toml"
 }
 
-# Shares the build directory, and so the compiled dependencies, with this checkout. The separate wrapper
-# keeps the workspace artifacts of the two apart.
+rocksdb_version() { grep -A 1 '^name = "librocksdb-sys"$' "$1"; }
+
+# Links this checkout's RocksDB if the release has the same version, instead of compiling it again.
+share_rocksdb() {
+    [ "$(rocksdb_version Cargo.lock)" = "$(rocksdb_version "$source/Cargo.lock")" ] || return 0
+    local library
+    library="$(scripts/rocksdb.sh build)"
+    # The build script of the release recognizes a library from Cargo by this path. The path is the
+    # same for all releases, so that they share the compiled bindings.
+    export ROCKSDB_LIB_DIR="$HOLDFAST_CACHE/build/librocksdb-sys-shared" ROCKSDB_STATIC=1
+    mkdir -p "$(dirname "$ROCKSDB_LIB_DIR")"
+    ln -sfn "$library" "$ROCKSDB_LIB_DIR"
+}
+
+# The releases share a build directory, and so their compiled dependencies. The separate wrapper keeps
+# their workspace artifacts apart.
 build() {
     local wrapper="$source/rustc-wrapper.sh"
     printf '%s\n' '#!/bin/sh' "exec \"\$@\" $flags" >"$wrapper"
@@ -48,7 +60,7 @@ build() {
     echo "previous: building release $commit"
     (
         cd "$source"
-        export CARGO_BUILD_BUILD_DIR="${CARGO_BUILD_BUILD_DIR:-$CARGO_TARGET_DIR}"
+        export CARGO_BUILD_BUILD_DIR="$HOLDFAST_CACHE/build/releases"
         export CARGO_TARGET_DIR="$source/target" RUSTC_WORKSPACE_WRAPPER="$wrapper" HOLDFAST_REVISION="$commit"
         cargo build --release --bin holdfast
     )
@@ -59,6 +71,7 @@ build() {
 
 if [ ! -x "$directory/holdfast" ]; then
     export_source >&2
+    share_rocksdb
     build >&2
 fi
 echo "$directory/holdfast"

@@ -267,7 +267,6 @@ impl Example {
 }
 
 impl Drop for Example {
-    #[expect(clippy::print_stderr, reason = "context for a failed test")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{}: {:?}\n{}", self.mode, self.messages(), self.log());

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use codec::{Publish, RetainHandling, TopicName};
 use rand::rngs::SmallRng;
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 
 use super::client::{Client, message, parse, persistent};
 use crate::error::LoadError;

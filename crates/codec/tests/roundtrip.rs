@@ -302,8 +302,10 @@ fn publish(version: ProtocolVersion, sender: Sender) -> impl Strategy<Value = Pu
                 dup: dup && has_id,
                 qos: message.qos,
                 retain: message.retain,
-                packet_id: Some(packet_id).filter(|_| has_id),
-                topic: Some(message.topic).filter(|_| alias.is_none_or(|(_, named)| named)),
+                packet_id: has_id.then_some(packet_id),
+                topic: alias
+                    .is_none_or(|(_, named)| named)
+                    .then_some(message.topic),
                 topic_alias: alias.map(|(alias, _)| alias),
                 payload: message.payload,
                 properties: if is_v5 {
@@ -574,7 +576,7 @@ proptest! {
             dup: message.qos > Qos::AtMostOnce && form == 1,
             qos: message.qos,
             retain: message.retain,
-            packet_id: Some(PacketId::MAX).filter(|_| message.qos > Qos::AtMostOnce),
+            packet_id: (message.qos > Qos::AtMostOnce).then_some(PacketId::MAX),
             topic_form: match form {
                 1 => TopicForm::DefineAlias(alias),
                 2 if is_v5 => TopicForm::Alias(alias),
@@ -593,8 +595,8 @@ proptest! {
             qos: message.qos,
             retain: message.retain,
             packet_id: header.packet_id,
-            topic: Some(message.topic.clone()).filter(|_| form != 2 || !is_v5),
-            topic_alias: Some(alias).filter(|_| has_alias),
+            topic: (form != 2 || !is_v5).then(|| message.topic.clone()),
+            topic_alias: has_alias.then_some(alias),
             payload: message.payload.clone(),
             properties,
             subscription_identifiers: ids.clone(),
@@ -623,10 +625,8 @@ proptest! {
         while let Ok(Some(packet)) = decoder.decode(&mut bytes) {
             let version = decoder.version().unwrap();
             let again = Case { version, sender: case.sender, packet };
-            prop_assert_eq!(
-                again.decoder().decode(&mut again.bytes()),
-                Ok(Some(again.packet.clone()))
-            );
+            let decoded = again.decoder().decode(&mut again.bytes());
+            prop_assert_eq!(decoded, Ok(Some(again.packet)));
         }
     }
 

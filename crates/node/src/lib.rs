@@ -281,7 +281,7 @@ fn reload_handler<T: 'static, E: Into<Box<dyn std::error::Error>> + 'static>(
 
 /// Notifies systemd of a state change (`Type=notify`). Does nothing without systemd.
 fn notify_systemd(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(false, &[state]) {
+    if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "failed to notify systemd");
     }
 }

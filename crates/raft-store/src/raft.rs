@@ -6,7 +6,6 @@
 //! | `group_commit.rs` | Combining the batches queued at the leader into one entry |
 //! | `leadership.rs` | Leader balancing, leadership transfer and shard status |
 //! | `linger.rs` | Adaptive batching: how long a batch waits to grow |
-//! | `log_search.rs` | Shortening the search of a new leader for the end of a follower's log |
 //! | `network.rs` | The Raft RPC client |
 //! | `send_snapshot.rs` | Sending a snapshot to a follower |
 //! | `service.rs` | The Raft RPC server |
@@ -19,7 +18,6 @@ pub(crate) mod group_commit;
 mod leader_pin;
 pub mod leadership;
 pub(crate) mod linger;
-mod log_search;
 pub mod network;
 mod send_snapshot;
 pub mod service;

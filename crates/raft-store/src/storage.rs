@@ -28,6 +28,5 @@ pub mod log_store;
 pub mod log_writer;
 pub(crate) mod open_files;
 pub(crate) mod retention;
-pub mod runtime;
 pub mod type_config;
 pub(crate) mod wal;

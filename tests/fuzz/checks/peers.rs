@@ -14,6 +14,7 @@ use raft_store::proto::holdfast::raft::v1 as raft;
 use raft_store::raft::network::{append_result, transfer_answer};
 use raft_store::raft::service::{append_from_wire, vote_request_from_wire};
 use raft_store::storage::entry::{decode_entry, encode_entry};
+use raft_store::storage::type_config::Vote;
 
 use crate::proto::live_frame::Kind as FrameKind;
 use crate::proto::live_item::Kind as ItemKind;
@@ -30,7 +31,10 @@ pub(crate) fn check(input: &[u8]) {
     let bytes = Bytes::copy_from_slice(rest);
     match message % 14 {
         0 => append(bytes),
-        1 => drop(again::<raft::VoteRequest>(bytes).map(vote_request_from_wire)),
+        1 => drop(
+            again::<raft::VoteRequest>(bytes)
+                .map(|it| vote_request_from_wire(it, Vote::new_committed(1, 1))),
+        ),
         2 => drop(again::<raft::AppendResponse>(bytes).map(append_result)),
         3 => drop(again::<raft::TransferLeaderResponse>(bytes).map(transfer_answer)),
         4 => same::<raft::TransferLeaderRequest>(bytes),

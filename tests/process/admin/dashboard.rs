@@ -74,7 +74,7 @@ async fn keep_busy(cluster: &Cluster, tasks: &mut JoinSet<()>) {
         let name = format!("line-{number}");
         let mut source = publisher(cluster, node, &name, ProtocolVersion::V5).await;
         tasks.spawn(async move {
-            for round in 0_u64.. {
+            for round in 0..u64::MAX {
                 let few = payloads("p", 0..2 + (round / 40 + number) % 4 * 2);
                 publish_all(&mut source, Qos::AtLeastOnce, &topic, &few).await;
                 let_pass(Duration::from_millis(100)).await;

@@ -470,7 +470,7 @@ async fn a_new_subscription_does_not_end_on_a_cleared_value() {
     for round in 0..20 {
         let mut hubs = Vec::new();
         for (number, node) in (0..12).zip([1, 2, 3].into_iter().cycle()) {
-            let hub = ConnectOptions::persistent(&format!("hub-{round}-{number}"), V5);
+            let hub = ConnectOptions::persistent(format!("hub-{round}-{number}"), V5);
             hubs.push(Client::connect_any(&[cluster.mqtt(node)], &hub, cluster.history()).await);
         }
         for (id, hub) in (1..).zip(&mut hubs) {

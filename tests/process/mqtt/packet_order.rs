@@ -113,7 +113,7 @@ async fn subscribing_again_without_awaiting_the_unsuback_keeps_what_was_queued()
         while received.last() != values.last() {
             if let Packet::Publish(message) = client.recv().await.unwrap() {
                 client.puback(message.packet_id.unwrap().get()).await;
-                received.push(text(&message).to_owned());
+                received.push(text(&message));
             }
         }
         assert_eq!(received, values, "round {round}");

@@ -300,7 +300,7 @@ async fn new_subscribers_of_a_counter(name: &'static str, qos: Qos) {
     let cluster = Cluster::start(name, options()).await;
     let mut source = Bulk::connect(cluster.mqtt(1), &ConnectOptions::transient("source", V5)).await;
     let counting = async {
-        for burst in 0_u64.. {
+        for burst in 0..u64::MAX {
             let packets = (1..=20).flat_map(|id| {
                 let value = retained("counter", (burst * 20 + u64::from(id)).to_string(), qos);
                 let id = if qos == Qos::AtMostOnce { 0 } else { id };

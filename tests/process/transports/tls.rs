@@ -68,6 +68,10 @@ pub(crate) fn connector(
     let mut roots = RootCertStore::empty();
     let ca = CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap();
     roots.add(ca).unwrap();
+    #[expect(
+        deprecated,
+        reason = "ring has no post-quantum key exchange; see decision 0002"
+    )]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(versions)
         .unwrap()

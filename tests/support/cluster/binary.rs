@@ -16,12 +16,13 @@ pub fn binary_under_test() -> PathBuf {
         return binary.into();
     }
     let test = env::current_exe().expect("the running program has a path");
-    let deps = test.parent().expect("a program is in a directory");
+    // Cargo builds a test in PROFILE/build/PACKAGE/HASH/out.
+    let profile = test.ancestors().nth(5).expect("the directory of a profile");
     // Cargo builds only a package's own binaries for its tests, and the suites have none.
     if env::var("CARGO_PKG_NAME").is_ok_and(|package| package == "suites") {
-        BUILT.call_once(|| build(deps.parent().expect("the directory of a profile")));
+        BUILT.call_once(|| build(profile));
     }
-    deps.with_file_name("holdfast")
+    profile.join("holdfast")
 }
 
 /// Brings the broker in the output directory of a profile up to date.

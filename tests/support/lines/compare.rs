@@ -305,7 +305,7 @@ mod tests {
             .map(|step| Received {
                 line: step.packet.clone(),
                 bytes: vec![0x20, 2, 0, 0],
-                topic: Some(b"resolved".to_vec()).filter(|_| step.packet.has("-")),
+                topic: step.packet.has("-").then(|| b"resolved".to_vec()),
             })
             .collect();
         difference(version, &steps, &received)

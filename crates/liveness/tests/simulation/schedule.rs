@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt as _;
 
 use crate::network::{ms, now};
 use crate::node::{Node, State, TIMEOUTS, id};

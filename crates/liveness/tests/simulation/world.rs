@@ -7,7 +7,7 @@ use liveness::{Failure, Grant, POLL_INTERVAL, RENEW_INTERVAL, Reason};
 use raft_store::{Incarnation, NodeId};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use crate::network::{NOW, Network, Packet, ms, now};
 use crate::node::{Incarnations, Node, State, TIMEOUTS, id};

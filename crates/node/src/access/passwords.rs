@@ -18,7 +18,7 @@ use std::hash::BuildHasher as _;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use argon2::password_hash::{Error as HashError, PasswordHasher as _, SaltString};
+use argon2::password_hash::{Error as HashError, PasswordHasher as _};
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -252,8 +252,8 @@ pub(crate) fn read_entries(path: &Path) -> Result<Vec<(String, String)>, Credent
 /// # Errors
 /// Only on an internal error; no password causes one.
 pub(crate) fn hash_password(password: &str) -> Result<String, HashError> {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; SALT_BYTES]>())?;
-    let hash = Argon2::default().hash_password(password.as_bytes(), &salt)?;
+    let salt = rand::random::<[u8; SALT_BYTES]>();
+    let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), &salt)?;
     Ok(hash.to_string())
 }
 

@@ -15,8 +15,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rsasl::mechanisms::scram::tools::{derive_keys, hash_password};
-use sha2::digest::Output;
+use ring::hmac;
 use sha2::{Digest as _, Sha256};
 use stringprep::saslprep;
 
@@ -165,14 +164,16 @@ impl ScramUser {
     }
 
     fn derived(password: &str, salt: &[u8], iterations: NonZeroU32) -> Self {
-        let mut salted = Output::<Sha256>::default();
-        hash_password::<Sha256>(password.as_bytes(), iterations.get(), salt, &mut salted);
-        let (client_key, server_key) = derive_keys::<Sha256>(salted.as_slice());
+        let mut salted = [0; KEY_BYTES];
+        pbkdf2::pbkdf2_hmac::<Sha256>(password.as_bytes(), salt, iterations.get(), &mut salted);
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &salted);
+        let mut server_key = [0; KEY_BYTES];
+        server_key.copy_from_slice(hmac::sign(&key, b"Server Key").as_ref());
         Self {
             iterations,
             salt: salt.to_vec(),
-            stored_key: Sha256::digest(client_key).into(),
-            server_key: server_key.into(),
+            stored_key: Sha256::digest(hmac::sign(&key, b"Client Key")).into(),
+            server_key,
         }
     }
 
@@ -235,6 +236,15 @@ mod tests {
     fn pencil() -> ScramUser {
         let salt = STANDARD.decode(SALT).unwrap();
         ScramUser::derived("pencil", &salt, NonZeroU32::new(4_096).unwrap())
+    }
+
+    #[test]
+    fn the_keys_are_those_of_the_example_in_rfc_7677() {
+        let keys = "WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=:wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=";
+        assert_eq!(
+            pencil().to_string(),
+            format!("SCRAM-SHA-256$4096:{SALT}${keys}")
+        );
     }
 
     #[test]

@@ -127,8 +127,8 @@ fn normalized(text: &str) -> String {
 
 /// Detects UTF-16 by its byte order mark, or because every second byte is 0.
 fn is_utf16(bytes: &[u8]) -> bool {
-    let units = || bytes.chunks_exact(2).take(UTF16_SAMPLE_UNITS);
-    let all = |is_latin: fn(&[u8]) -> bool| {
+    let units = || bytes.as_chunks::<2>().0.iter().take(UTF16_SAMPLE_UNITS);
+    let all = |is_latin: fn(&[u8; 2]) -> bool| {
         units().count() == UTF16_SAMPLE_UNITS && units().all(is_latin)
     };
     bytes.starts_with(&[0xFF, 0xFE])

@@ -59,7 +59,7 @@ impl Disk {
     pub(crate) fn record_replayed(&self, bytes: u64) {
         let spend = |left: u64| Some(left.saturating_sub(bytes));
         self.replay_allowance
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, spend)
             .ok();
     }
 

@@ -229,7 +229,11 @@ pub(crate) fn is_tls_failure(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// Returns the cryptography provider for all TLS in this crate.
-pub(super) fn provider() -> Arc<CryptoProvider> {
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange; see decision 0002"
+)]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

@@ -105,8 +105,7 @@ mod tests {
         let matching = wire::Matching { log_id };
         Ok(wire::AppendResponse {
             result: Some(wire::append_response::Result::Matching(matching)),
-            applied: 0,
-            declines_leadership: false,
+            ..wire::AppendResponse::default()
         })
     }
 

@@ -16,9 +16,8 @@ use openraft::network::{
     Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
 };
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
+    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use tonic::Status;
@@ -26,7 +25,6 @@ use tonic::Status;
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::raft::leader_pin::LeaderPin;
-use crate::raft::log_search::LogSearch;
 use crate::raft::send_snapshot::send_snapshot;
 use crate::replica::Replica;
 use crate::replica::snapshot::SnapshotData;
@@ -47,7 +45,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 const VOTE_TIMEOUT_LEASES: u32 = 4;
 
 type Append = AppendEntriesRequest<TypeConfig>;
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, RpcError>;
 
 /// Creates openraft's network clients for one shard.
 pub(crate) struct NetworkFactory {
@@ -70,7 +68,6 @@ impl NetworkFactory {
             lease: self.lease,
             pin: Arc::clone(&self.pin),
             appends,
-            search: Arc::default(),
             was_refused: false,
         }
     }
@@ -97,7 +94,6 @@ pub(crate) struct Network {
     lease: Duration,
     pin: Arc<LeaderPin>,
     appends: Appends,
-    search: Arc<LogSearch>,
     /// Whether the last append stream could not be opened.
     was_refused: bool,
 }
@@ -132,7 +128,7 @@ impl Network {
             shard: u32::from(self.shard.0),
             vote: Some(vote_to_wire(&vote.vote)),
             last_log_id: vote.last_log_id.as_ref().map(log_id_to_wire),
-            leadership_transfer: vote.leadership_transfer,
+            leadership_transfer: vote.leadership_transfer_from.is_some(),
             committed: own.last().map(Into::into),
             leaders: own.leaders().iter().map(|id| (*id).into()).collect(),
             marks: own.marks().to_wire(),
@@ -175,17 +171,21 @@ impl Network {
 /// A required field is missing.
 pub fn append_result(
     response: wire::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, EntryError> {
+) -> Result<AppendResult<TypeConfig>, EntryError> {
     match response.result.ok_or(EntryError::Missing("result"))? {
         wire::append_response::Result::Matching(matching) => {
             Ok(Ok(matching.log_id.map(log_id_from_wire)))
         }
         wire::append_response::Result::Conflict(at) => {
-            Ok(Err(StreamAppendError::Conflict(log_id_from_wire(at))))
+            let hint = response.conflict_hint.map(|hint| {
+                ConflictHint::new(hint.log_ids.into_iter().map(log_id_from_wire).collect())
+            });
+            let log_id = log_id_from_wire(at);
+            Ok(Err(AppendError::Conflict { log_id, hint }))
         }
-        wire::append_response::Result::HigherVote(vote) => Ok(Err(StreamAppendError::HigherVote(
-            vote_from_wire(Some(vote))?,
-        ))),
+        wire::append_response::Result::HigherVote(vote) => {
+            Ok(Err(AppendError::HigherVote(vote_from_wire(Some(vote))?)))
+        }
     }
 }
 
@@ -217,29 +217,20 @@ pub fn transfer_answer(
 impl RaftNetworkV2<TypeConfig> for Network {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        append: Append,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    async fn append_entries(&mut self, append: Append, _option: RPCOption) -> AppendOutcome {
         let mut client = self.peer.clients.control.clone();
         let request = self.peer.request(Self::append_to_wire(self.shard, &append));
         let response = self.await_response(1, client.heartbeat(request)).await?;
         let applied = (!response.declines_leadership).then_some(response.applied);
         self.peer.record_applied(self.shard, applied);
-        let result = append_result(response).map_err(|error| self.peer.malformed(&error))?;
-        Ok(match result {
-            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        append_result(response).map_err(|error| self.peer.malformed(&error))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendOutcome>, RpcError>>
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
@@ -437,7 +428,6 @@ mod tests {
             lease: Duration::from_millis(500),
             pin: Arc::default(),
             appends: Appends::Streamed,
-            search: Arc::default(),
             was_refused: false,
         }
     }

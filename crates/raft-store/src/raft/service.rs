@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt, stream};
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use tonic::transport::Server;
@@ -31,7 +31,7 @@ use crate::storage::entry::{
 };
 use crate::storage::error::StoreError;
 use crate::storage::history::{Lineage, Marks};
-use crate::storage::type_config::{LogId, TypeConfig};
+use crate::storage::type_config::{TypeConfig, Vote};
 use crate::transport::connections::{
     CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, TO_KEY,
 };
@@ -109,7 +109,7 @@ impl RaftService {
             let leaders = request.leaders.iter().map(|id| (*id).into()).collect();
             Lineage::new(leaders, Marks::from_wire(&request.marks), last.into())
         });
-        let vote = vote_request_from_wire(request).map_err(malformed)?;
+        let vote = vote_request_from_wire(request, shard.vote()).map_err(malformed)?;
         let history = self.shards.history();
         let committed = committed.unwrap_or_default();
         if history.with_lineage(shard.id(), |own| own.diverges_from(&committed)) {
@@ -185,18 +185,24 @@ pub fn append_from_wire(append: wire::AppendRequest) -> Result<Append, EntryErro
     })
 }
 
-/// Converts a candidate's vote request to openraft's type.
+/// Converts a candidate's vote request to openraft's type. `own` is this node's vote.
+///
+/// A leadership transfer overrides the lease of the leader that has requested it. The request does
+/// not name that leader, but the candidate's term directly follows the leader's.
 ///
 /// # Errors
 /// See [`append_from_wire`].
 pub fn vote_request_from_wire(
-    vote: wire::VoteRequest,
+    request: wire::VoteRequest,
+    own: Vote,
 ) -> Result<VoteRequest<TypeConfig>, EntryError> {
-    check_format(vote.format)?;
+    check_format(request.format)?;
+    let vote = vote_from_wire(request.vote)?;
+    let follows_own = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
     Ok(VoteRequest {
-        vote: vote_from_wire(vote.vote)?,
-        last_log_id: vote.last_log_id.map(log_id_from_wire),
-        leadership_transfer: vote.leadership_transfer,
+        vote,
+        last_log_id: request.last_log_id.map(log_id_from_wire),
+        leadership_transfer_from: (request.leadership_transfer && follows_own).then_some(own),
     })
 }
 
@@ -208,19 +214,26 @@ fn vote_response(response: &VoteResponse<TypeConfig>) -> wire::VoteResponse {
     }
 }
 
-fn append_response_to_wire(result: &StreamAppendResult<TypeConfig>) -> wire::AppendResponse {
+fn append_response_to_wire(result: &AppendResult<TypeConfig>) -> wire::AppendResponse {
     use wire::append_response::Result;
+    let mut conflict_hint = None;
     let result = match result {
         Ok(matching) => Result::Matching(wire::Matching {
             log_id: matching.as_ref().map(log_id_to_wire),
         }),
-        Err(StreamAppendError::Conflict(at)) => Result::Conflict(log_id_to_wire(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Result::HigherVote(vote_to_wire(vote)),
+        Err(AppendError::Conflict { log_id, hint }) => {
+            conflict_hint = hint.as_ref().map(|hint| wire::ConflictHint {
+                log_ids: hint.log_ids.iter().map(log_id_to_wire).collect(),
+            });
+            Result::Conflict(log_id_to_wire(log_id))
+        }
+        Err(AppendError::HigherVote(vote)) => Result::HigherVote(vote_to_wire(vote)),
     };
     wire::AppendResponse {
         result: Some(result),
         applied: 0,
         declines_leadership: false,
+        conflict_hint,
     }
 }
 
@@ -249,15 +262,6 @@ impl From<Diverged> for Status {
     }
 }
 
-/// Returns the last entry that an append covers.
-fn last_of(append: &Append) -> Option<LogId> {
-    append
-        .entries
-        .last()
-        .map(|entry| entry.log_id)
-        .or(append.prev_log_id)
-}
-
 #[tonic::async_trait]
 impl Raft for RaftService {
     type AppendStreamStream = AppendReplies;
@@ -282,23 +286,12 @@ impl Raft for RaftService {
         // In this order, so that the history records how long a refused leader keeps calling.
         check_append(self.shards.history(), shard.id(), &append, Marks::default())?;
         self.shards.dialer().admit_history(&request)?;
-        let (previous, last) = (append.prev_log_id, last_of(&append));
-        let response = shard
+        let result = shard
             .raft()
             .append_entries(append)
             .await
             .map_err(|error| raft_stopped(&error))?;
-        let result = match response {
-            AppendEntriesResponse::Success => Ok(last),
-            AppendEntriesResponse::PartialSuccess(matching) => Ok(matching),
-            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
-            AppendEntriesResponse::Conflict => {
-                let at = previous
-                    .ok_or_else(|| Status::internal("log conflict before the first entry"))?;
-                Err(StreamAppendError::Conflict(at))
-            }
-        };
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             shard.heard_from_leader().now();
         }
         let applied = shard.applied_index();
@@ -441,13 +434,15 @@ fn transfer_response(
 mod tests {
     use std::collections::BTreeMap;
 
+    use openraft::raft::ConflictHint;
+    use prost::Message as _;
     use tonic::Code;
 
     use super::*;
     use crate::model::ids::NodeId;
+    use crate::raft::network::append_result;
     use crate::raft::shards::StoreConfig;
     use crate::storage::entry::FORMAT;
-    use crate::storage::type_config::Vote;
     use crate::transport::identity::FROM_KEY;
 
     async fn single_node(directory: &std::path::Path) -> Arc<Shards> {
@@ -503,6 +498,47 @@ mod tests {
             Code::InvalidArgument
         );
         shards.shutdown().await.unwrap();
+    }
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_term_before_it() {
+        let own = Vote::new_committed(5, 1);
+        for (term, is_transfer, from) in [
+            (6, true, Some(own)),
+            (6, false, None),
+            (5, true, None),
+            (7, true, None),
+        ] {
+            let request = wire::VoteRequest {
+                format: FORMAT,
+                vote: Some(vote_to_wire(&Vote::new(term, 2))),
+                leadership_transfer: is_transfer,
+                ..wire::VoteRequest::default()
+            };
+            let request = vote_request_from_wire(request, own).unwrap();
+            assert_eq!(request.leadership_transfer_from, from, "term {term}");
+        }
+    }
+
+    /// An empty hint means an empty log, so it must differ from the missing hint of an earlier release.
+    #[test]
+    fn a_conflict_reaches_the_leader_with_its_hint() {
+        let at = |index| {
+            log_id_from_wire(wire::LogId {
+                term: 1,
+                leader: 1,
+                index,
+            })
+        };
+        for log_ids in [None, Some(Vec::new()), Some(vec![at(3), at(7)])] {
+            let conflict = Err(AppendError::Conflict {
+                log_id: at(9),
+                hint: log_ids.map(ConflictHint::new),
+            });
+            let bytes = append_response_to_wire(&conflict).encode_to_vec();
+            let response = wire::AppendResponse::decode(bytes.as_slice()).unwrap();
+            assert_eq!(append_result(response).unwrap(), conflict);
+        }
     }
 
     /// The candidate's last entry alone does not reveal this: it could follow the voter's.

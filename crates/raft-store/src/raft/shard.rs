@@ -28,7 +28,7 @@ use crate::replica::state_machine::StateMachine;
 use crate::replica::{Overview, Replica};
 use crate::storage::entry::EncodedBatch;
 use crate::storage::error::WriteError;
-use crate::storage::type_config::{LeaderId, Membership, TypeConfig};
+use crate::storage::type_config::{LeaderId, Membership, TypeConfig, Vote};
 
 mod commit;
 mod election_timer;
@@ -68,14 +68,9 @@ impl HeardFromLeader {
         self.0.store(now_ms(), Ordering::Relaxed);
     }
 
-    /// Returns the time since then; `None` if no leader was heard since startup.
-    fn silence(&self) -> Option<Duration> {
-        let at = self.0.load(Ordering::Relaxed);
-        (at != 0).then(|| Duration::from_millis(now_ms().saturating_sub(at)))
-    }
-
     fn within(&self, limit: Duration) -> bool {
-        self.silence().is_some_and(|silence| silence <= limit)
+        let at = self.0.load(Ordering::Relaxed);
+        at != 0 && Duration::from_millis(now_ms().saturating_sub(at)) <= limit
     }
 }
 
@@ -265,6 +260,11 @@ impl Shard {
     #[must_use]
     pub fn term(&self) -> u64 {
         self.server.borrow_watched().vote.leader_id.term
+    }
+
+    /// Returns this node's stored vote.
+    pub(crate) fn vote(&self) -> Vote {
+        self.server.borrow_watched().vote
     }
 
     /// Returns whether leadership was confirmed within `limit`: on the leader by responses from a
@@ -467,7 +467,7 @@ fn node_of(id: u64) -> NodeId {
 pub(crate) fn members(membership: &Membership) -> Members {
     let voters = membership.get_joint_config().iter();
     let voters = voters.map(|voters| voters.iter().copied().map(ReplicaId).collect());
-    let learners = membership.learner_ids().map(ReplicaId).collect();
+    let learners = membership.non_write_voter_ids().map(ReplicaId).collect();
     Members {
         voters: voters.collect(),
         learners,

@@ -1,7 +1,7 @@
 //! Errors in the configuration of the store. They are defined in this layer because
 //! [`StoreError`](super::error::StoreError) contains them.
 
-use openraft::errors::MembershipError;
+use openraft::errors::NodeNotFound;
 
 use crate::model::ids::NodeId;
 
@@ -41,7 +41,7 @@ pub enum ConfigError {
     Raft(Box<openraft::ConfigError>),
     /// openraft rejected the membership derived from the configuration.
     #[error("{0}")]
-    Membership(MembershipError<u64>),
+    Membership(NodeNotFound<u64>),
 }
 
 /// The reason why `cluster.heartbeat` and `cluster.election_timeout` are incompatible.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use codec::Timestamp;
 use openraft::EntryPayload;
-use openraft::errors::MembershipError;
+use openraft::errors::NodeNotFound;
 use openraft::vote::RaftLeaderId;
 use prost::Message;
 
@@ -54,7 +54,7 @@ pub enum EntryError {
     Batch(EncodingError),
     /// The membership has no voters, or a voter has no address.
     #[error("invalid membership: {0}")]
-    Membership(MembershipError<u64>),
+    Membership(NodeNotFound<u64>),
     /// Entries are missing, so the entries after them must not be written.
     #[error("expected entry {expected}, found entry {found}")]
     Gap {

@@ -7,7 +7,6 @@ use openraft::type_config::alias;
 
 use crate::model::command::Responses;
 use crate::storage::entry::Proposal;
-use crate::storage::runtime::Runtime;
 
 openraft::declare_raft_types!(
     /// The types of every shard's Raft group.
@@ -16,7 +15,6 @@ openraft::declare_raft_types!(
         R = Arc<[Responses]>,
         NodeId = u64,
         Node = PeerAddress,
-        AsyncRuntime = Runtime,
 );
 
 /// The `host:port` of a member's Raft service. The host may be a DNS name, which is resolved for

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
-use schemars::r#gen::{SchemaGenerator, SchemaSettings};
+use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -75,7 +75,7 @@ pub(super) struct Schemas {
 impl Schemas {
     pub(super) fn new() -> Self {
         let mut settings = SchemaSettings::draft2019_09();
-        "#/components/schemas/".clone_into(&mut settings.definitions_path);
+        settings.definitions_path = "/components/schemas".into();
         Self {
             requests: settings.clone().into_generator(),
             responses: settings.into_generator(),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use codec::{ClientId, MessageProperties};
 use raft_store::ShardId;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt as _, SeedableRng};
 
 use super::*;
 use crate::delivery::ahead_of_log::{Ahead, AheadOfLog};

@@ -122,7 +122,7 @@ impl Headroom {
         let add =
             |admitted: u64| (admitted < admitted_max).then_some(admitted.saturating_add(bytes));
         self.admitted
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()?;
         Some(self.charge_of(bytes))
     }

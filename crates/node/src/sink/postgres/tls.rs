@@ -14,7 +14,7 @@ use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use tokio_rustls::rustls::pki_types::{
     CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime,
 };
@@ -42,7 +42,7 @@ pub(super) fn apply_ca(options: &mut TlsOptions, ca: &Path) {
 
 /// Reads the files of `options`, and returns a connector.
 pub(super) fn connector(options: &TlsOptions) -> Result<MakeRustlsConnect, TrustError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = trust::provider();
     let mut versions = Vec::new();
     versions.extend(options.allows_tls_1_3.then_some(&TLS13));
     versions.extend(options.allows_tls_1_2.then_some(&TLS12));

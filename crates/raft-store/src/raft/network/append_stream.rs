@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use openraft::OptionalSend;
@@ -11,10 +11,9 @@ use openraft::base::BoxStream;
 use tokio::sync::Semaphore;
 use tonic::{Status, Streaming};
 
-use super::{Append, AppendResult, Network, RECONNECT_DELAY, append_result};
+use super::{Append, AppendOutcome, Network, RECONNECT_DELAY, append_result};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
-use crate::raft::log_search::LogSearch;
 use crate::transport::cancellation::{CancelGuard, cancel_on_drop};
 use crate::transport::connections::{Peer, RpcError, StreamControl};
 
@@ -25,30 +24,15 @@ const IN_FLIGHT_MAX: usize = 64;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Network {
-    /// Sends appends on a new stream, unless they are a probe whose result is known.
+    /// Sends appends on a new stream.
     pub(super) async fn replicate<'s, S>(
         &mut self,
-        mut input: S,
-    ) -> Result<BoxStream<'s, AppendResult>, RpcError>
+        input: S,
+    ) -> Result<BoxStream<'s, AppendOutcome>, RpcError>
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
-        let mut first = None;
-        if self.search.can_skip() {
-            let Some(probe) = input.next().await else {
-                return Ok(stream::empty().boxed());
-            };
-            if let Some(matching) = self.search.skip(&probe) {
-                let result = stream::iter([Ok(Ok(Some(matching)))]);
-                let pause = stream::once(self.search.pause()).flat_map(|()| stream::empty());
-                return Ok(result.chain(pause).boxed());
-            }
-            first = Some(probe);
-        }
-        self.search.reset();
-        let opened = self
-            .open_append_stream(stream::iter(first).chain(input))
-            .await;
+        let opened = self.open_append_stream(input).await;
         self.was_refused = opened.is_err();
         pause_after_failure(opened).await
     }
@@ -56,7 +40,7 @@ impl Network {
     pub(super) async fn open_append_stream<S>(
         &self,
         input: S,
-    ) -> Result<BoxStream<'static, AppendResult>, RpcError>
+    ) -> Result<BoxStream<'static, AppendOutcome>, RpcError>
     where
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
@@ -92,7 +76,6 @@ impl Network {
             append.marks = std::mem::take(&mut marks);
             append
         });
-        let began = Instant::now();
         let call = client.append_stream(self.peer.request(requests));
         let Ok(responses) = tokio::time::timeout(RESPONSE_TIMEOUT, call).await else {
             return Err(self.peer.unreachable("timed out opening an append stream"));
@@ -107,8 +90,6 @@ impl Network {
             responses,
             flow,
             lane,
-            began,
-            search: Arc::clone(&self.search),
             _cancel_guard: cancel_guard,
         })))
     }
@@ -149,14 +130,12 @@ struct AppendStream<S> {
     responses: Streaming<wire::AppendResponse>,
     flow: Arc<Flow>,
     lane: Arc<StreamControl>,
-    search: Arc<LogSearch>,
-    began: Instant,
     _cancel_guard: CancelGuard<S>,
 }
 
 fn incoming<S: Send + 'static>(
     stream: AppendStream<S>,
-) -> impl Stream<Item = AppendResult> + Send + 'static {
+) -> impl Stream<Item = AppendOutcome> + Send + 'static {
     stream::unfold(Some(stream), |stream| async move {
         let mut stream = stream?;
         let next = tokio::select! {
@@ -167,20 +146,12 @@ fn incoming<S: Send + 'static>(
         let failed = match next {
             Next::Response(response) => {
                 stream.flow.complete();
-                let applied = response.applied;
                 let response = append_result(response).map_err(|error| peer.malformed(&error));
-                if let Ok(Ok(matching)) = response {
-                    stream.search.record(matching, applied);
-                }
                 // No further responses follow a rejection or a failure.
                 let stream = matches!(response, Ok(Ok(_))).then_some(stream);
                 return Some((response, stream));
             }
-            Next::End => {
-                stream.search.record_duration(stream.began.elapsed());
-                stream.search.pause().await;
-                return None;
-            }
+            Next::End => return None,
             Next::Interrupted => {
                 return Some((
                     Err(peer.unreachable("too far behind to catch up from the log")),

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Status, Streaming};
@@ -201,7 +201,7 @@ pub(super) async fn serve_appends(
     let applied = shard.applied_index();
     let responses = shard.raft().stream_append(appends).map(move |response| {
         let result = response.map_err(|error| stopped(&error))?;
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             heard.now();
         }
         Ok(wire::AppendResponse {

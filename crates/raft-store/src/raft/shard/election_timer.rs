@@ -1,10 +1,5 @@
-//! Pauses openraft's timer while a follower is hearing from its leader.
-//!
-//! The timer wakes the node five times per heartbeat and shard. A follower needs it only to start
-//! an election, which it never does during the lease that began with the leader's last message.
-//!
-//! The timer also pauses after each failed election, for longer each time. A slow voter's response
-//! would otherwise always arrive after the candidate has moved on to the next term.
+//! Pauses openraft's election timer after each failed election, for longer each time. A slow voter's
+//! response would otherwise always arrive after the candidate has moved on to the next term.
 
 use std::time::Duration;
 
@@ -40,7 +35,7 @@ impl Backoff {
 }
 
 impl Shard {
-    /// Enables the timer whenever it may be needed, until the group or the node stops.
+    /// Pauses and resumes the election timer, until the group or the node stops.
     pub(crate) async fn manage_election_timer(&self, stop: &CancellationToken) {
         // See `Timeouts` for why this is the lease.
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
@@ -58,17 +53,15 @@ impl Shard {
             if leader.is_some() {
                 backoff = Backoff::default();
             }
-            let follows = state == ServerState::Follower;
             let pause = if state == ServerState::Candidate {
                 backoff.left(term, lease, Instant::now())
             } else {
-                let silence = self.heard.silence().filter(|_| follows);
-                silence.and_then(|silence| lease.checked_sub(silence))
+                None
             };
-            self.raft.runtime_config().tick(pause.is_none());
+            self.raft.runtime_config().elect(pause.is_none());
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(pause.unwrap_or(lease)), if follows || pause.is_some() => {}
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
                 changed = server.changed() => if changed.is_err() {
                     return;
                 },

@@ -20,9 +20,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac};
 use parking_lot::RwLock;
-use rand::RngCore as _;
 use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -189,7 +188,7 @@ impl Key {
 
 fn nonce() -> Nonce {
     let mut nonce = [0; NONCE_BYTES];
-    rand::rng().fill_bytes(&mut nonce);
+    rand::fill(&mut nonce);
     nonce
 }
 
