@@ -1,16 +1,18 @@
 //! Runs every row of the fleet benchmark at a tiny scale. It checks no target.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 #[test]
 #[ignore = "make test-full"]
 fn every_fleet_row_is_measured_and_verified() {
-    let bench = Path::new(env!("CARGO_BIN_EXE_holdfast-bench"));
-    let built = || bench.with_file_name("holdfast");
+    // Cargo builds both programs in PROFILE, and this test in PROFILE/build/PACKAGE/HASH/out.
+    let test = std::env::current_exe().unwrap();
+    let programs = test.ancestors().nth(5).unwrap();
+    let built = || programs.join("holdfast");
     let broker = std::env::var_os("HOLDFAST_TEST_BINARY").map_or_else(built, PathBuf::from);
     let directory = tempfile::tempdir().unwrap();
-    let output = Command::new(bench)
+    let output = Command::new(programs.join("holdfast-bench"))
         .args(["--only", "fleet", "--scale", "0.002", "--binary"])
         .arg(broker)
         .arg("--dir")
