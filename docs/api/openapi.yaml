@@ -4738,9 +4738,7 @@ components:
           type: integer
         checked:
           anyOf:
-          - anyOf:
-            - $ref: '#/components/schemas/ReplicaHash'
-            - type: 'null'
+          - $ref: '#/components/schemas/ReplicaHash'
           - type: 'null'
           description: The last comparison; null if there has been none. Absent in earlier releases.
         commit_index:

@@ -202,7 +202,7 @@ fn a_public_key_is_never_the_secret_of_an_hmac() {
             .collect::<String>()
     };
     let latin_1 = [b"Schl\xFCssel\n".as_slice(), RSA.as_bytes()].concat();
-    let signed_by = rcgen::KeyPair::generate().unwrap();
+    let signed_by = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = rcgen::CertificateParams::default()
         .self_signed(&signed_by)
         .unwrap();

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-use super::shape::{FALLBACK, Presence, Presences, Shape, list, strings};
+use super::shape::{NUMBER_KEY, Presence, Presences, Shape, enum_values, list};
 use crate::api::events::Stamped;
 
 /// Response fields that this release always writes, but that a client must not require, usually
@@ -172,37 +172,32 @@ fn normalize(schema: &mut Value, direction: Direction) {
     let Value::Object(schema) = schema else {
         return;
     };
-    merge_enum_variants(schema);
     if let Some(Value::String(text)) = schema.get_mut("description") {
-        *text = text
-            .replace("`None`", "`null`")
-            .replace("[`", "`")
-            .replace("`]", "`");
+        *text = description(text);
     }
+    merge_enum_variants(schema);
     // The only tuples are pairs of strings.
-    if let Some(items) = schema.get_mut("items")
-        && items.is_array()
-    {
-        *items = items[0].take();
+    if let Some(mut items) = schema.remove("prefixItems") {
+        schema.insert("items".to_owned(), items[0].take());
     }
-    let maximum: Option<u32> = match schema.remove("format").as_ref().and_then(Value::as_str) {
-        Some("uint8") => Some(u8::MAX.into()),
-        Some("uint16") => Some(u16::MAX.into()),
-        Some("uint32") => Some(u32::MAX),
-        _ => None,
-    };
+    if let Some(mut patterns) = schema.remove("patternProperties") {
+        schema.insert(
+            "additionalProperties".to_owned(),
+            patterns[NUMBER_KEY].take(),
+        );
+    }
+    let format = schema.remove("format");
     if direction == Direction::Response {
         schema.remove("default");
         schema.remove("minimum");
-    } else if let Some(maximum) = maximum {
-        schema.entry("maximum").or_insert(maximum.into());
+        schema.remove("maximum");
+    } else if format == Some(json!("uint32")) {
+        // schemars bounds only the smaller integers.
+        schema.entry("maximum").or_insert(u32::MAX.into());
     }
     for (keyword, value) in schema {
         match (keyword.as_str(), value) {
-            // schemars stores bounds as floats.
-            ("minimum" | "maximum", Value::Number(bound)) => {
-                *bound = bound.as_f64().unwrap().to_string().parse().unwrap();
-            }
+            ("required", Value::Array(fields)) => fields.sort_by_key(Value::to_string),
             ("properties", Value::Object(properties)) => {
                 for property in properties.values_mut() {
                     normalize(property, direction);
@@ -219,18 +214,32 @@ fn normalize(schema: &mut Value, direction: Direction) {
     }
 }
 
+/// Converts a doc comment to a description, with one line for each paragraph.
+fn description(comment: &str) -> String {
+    let paragraphs = Vec::from_iter(comment.split("\n\n").map(|it| it.replace('\n', " ")));
+    paragraphs
+        .join("\n\n")
+        .replace("`None`", "`null`")
+        .replace("[`", "`")
+        .replace("`]", "`")
+}
+
 /// Replaces the alternatives of an enum with one list of values, and appends their descriptions.
 fn merge_enum_variants(schema: &mut Map<String, Value>) {
-    let Some(variants) = schema.remove("oneOf") else {
+    // The variant for the values of later releases accepts any string, which makes this `anyOf`.
+    let is_open = schema
+        .get("anyOf")
+        .is_some_and(|variants| list(variants).all(|it| it["type"] == "string"));
+    let Some(variants) = schema.remove(if is_open { "anyOf" } else { "oneOf" }) else {
         return;
     };
     let mut lines = vec![schema["description"].as_str().unwrap().to_owned()];
     let mut values = Vec::new();
     for variant in list(&variants) {
-        for value in strings(&variant["enum"]).filter(|value| *value != FALLBACK) {
+        for value in enum_values(variant) {
             values.push(value);
             if let Some(text) = variant["description"].as_str() {
-                lines.push(format!("- `{value}`: {text}"));
+                lines.push(format!("- `{value}`: {}", description(text)));
             }
         }
     }

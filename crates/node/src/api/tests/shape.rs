@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 /// The variant that stands for the values of later releases. It is not part of the API.
 pub(super) const FALLBACK: &str = "unknown";
+/// The pattern with which schemars describes the keys of a map by number.
+pub(super) const NUMBER_KEY: &str = r"^\d+$";
 
 /// Deserializes a value into an API type and serializes it again. `None` if the type rejects it.
 pub(super) type RoundTrip = fn(Value) -> Option<Value>;
@@ -51,8 +53,7 @@ impl Shape {
         let schema = resolve(schema, root);
         let types = strings(&schema["type"]).filter(|name| *name != "null");
         self.types.extend(types.map(str::to_owned));
-        let values = strings(&schema["enum"]).filter(|value| *value != FALLBACK);
-        self.values.extend(values.map(str::to_owned));
+        self.values.extend(enum_values(schema).map(str::to_owned));
 
         for keyword in ["allOf", "anyOf", "oneOf"] {
             for part in list(&schema[keyword]) {
@@ -65,9 +66,14 @@ impl Shape {
             let property = Self::read(property, root);
             self.properties.insert(name.clone(), property);
         }
-        let (items, additional) = (&schema["items"], &schema["additionalProperties"]);
-        self.length = items.as_array().map(Vec::len).or(self.length);
-        for element in list(items).chain([items, additional]) {
+        let tuple = &schema["prefixItems"];
+        self.length = tuple.as_array().map(Vec::len).or(self.length);
+        let elements = [
+            &schema["items"],
+            &schema["additionalProperties"],
+            &schema["patternProperties"][NUMBER_KEY],
+        ];
+        for element in list(tuple).chain(elements) {
             if element.is_object() {
                 self.element.get_or_insert_default().merge(element, root);
             }
@@ -125,6 +131,12 @@ impl Shape {
             _ => json!(1),
         }
     }
+}
+
+/// Returns the values that the schema of a string enumerates, without the fallback.
+pub(super) fn enum_values(schema: &Value) -> impl Iterator<Item = &str> {
+    let values = strings(&schema["enum"]).chain(strings(&schema["const"]));
+    values.filter(|value| *value != FALLBACK)
 }
 
 /// Follows `$ref`, if `value` has one.
