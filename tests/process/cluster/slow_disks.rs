@@ -257,3 +257,29 @@ async fn a_stalled_leader_stays_while_the_other_disks_are_too_slow_for_an_electi
     }
     load.finish(&cluster).await;
 }
+
+/// Membership changes and transfers rely on the same heartbeats as the leader's quorum.
+#[tokio::test]
+async fn followers_with_stalled_disks_do_not_confirm_their_leader() {
+    let name = "followers_with_stalled_disks_do_not_confirm_their_leader";
+    let cluster = start(name, Duration::from_secs(1)).await;
+    let load = Load::start(&cluster, "stall").await;
+    balance_leaders(&cluster).await;
+    let leader = cluster.leaders().await[&0];
+    load.progress(1).await;
+
+    for follower in cluster.others(leader) {
+        cluster.shim(follower).hold();
+    }
+    wait_until("the leader lacks a quorum", IN_TIME, async || {
+        let has_leader = cluster.reported(leader, "holdfast_raft_has_leader", ("shard", "0"));
+        has_leader.await == Some(0.0)
+    })
+    .await;
+    for follower in cluster.others(leader) {
+        cluster.shim(follower).release();
+    }
+
+    load.progress(1).await;
+    load.finish(&cluster).await;
+}

@@ -291,6 +291,9 @@ impl Raft for RaftService {
             .append_entries(append)
             .await
             .map_err(|error| raft_stopped(&error))?;
+        if result.is_ok() {
+            shard.await_durable_log().await;
+        }
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             shard.heard_from_leader().now();
         }

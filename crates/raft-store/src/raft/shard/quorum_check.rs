@@ -74,6 +74,26 @@ impl Shard {
         }
     }
 
+    /// Waits until the entries that the log has now are on disk, or the group has stopped.
+    ///
+    /// A follower does this before it responds to a heartbeat. Leaders take that response as proof that
+    /// the follower can write, but openraft alone would respond even while the disk is stalled.
+    pub(crate) async fn await_durable_log(&self) {
+        let log = self.replica.log();
+        let accepted = log.last_log_id().map(|last| last.index);
+        let mut progress = self.raft.watch_log_progress();
+        loop {
+            // A new leader may have truncated the log meanwhile.
+            let awaited = accepted.min(log.last_log_id().map(|last| last.index));
+            if awaited.is_none_or(|index| log.is_durable(index)) {
+                return;
+            }
+            if progress.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     pub(super) fn connects_to_quorum(&self, dialer: &Dialer) -> bool {
         let connects =
             |voter: &&ReplicaId| **voter == self.own || dialer.failing_for(voter.node()).is_none();
