@@ -70,7 +70,7 @@ pub(super) struct PendingPublish {
     pub(super) awaited: u32,
     /// Whether a slow subscriber or a broadcast has delayed the acknowledgement.
     pub(super) is_held: bool,
-    /// The entry of the newest response from a shard.
+    /// The entry of the newest response from a shard on the message's own route.
     pub(super) index: Option<u64>,
     /// Whether at least one subscriber receives the message.
     pub(super) matched: bool,

@@ -428,7 +428,10 @@ impl Connection {
                     let stored = || format!("log entry {index}, matched sessions: {matched}");
                     trace::stored(client_id, publish.packet_id, stored);
                     publish.record_response();
-                    publish.index = Some(index);
+                    // A group responds from its own shard, whose indexes are unrelated.
+                    if tag == publish.tag {
+                        publish.index = Some(index);
+                    }
                     publish.matched |= *matched > 0;
                     if *rejected {
                         publish.found_full_queue(report);
