@@ -8,6 +8,7 @@ mod group_queues;
 mod input;
 mod known_faults;
 mod logged_messages;
+mod new_subscriptions;
 mod packet_order;
 mod rejected_packets;
 mod retained;

@@ -109,9 +109,19 @@ impl<K: Ord + Clone> SubscriptionIndex<K> {
     /// Returns how many subscriptions of `subscriber` match `topic`. O(matching filters).
     #[doc(hidden)]
     pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
+        self.count_matching_if(subscriber, topic, |_| true)
+    }
+
+    /// Like [`Self::count_matching`], but counts only the subscriptions that `is_counted` accepts.
+    pub(crate) fn count_matching_if(
+        &self,
+        subscriber: &K,
+        topic: &TopicName,
+        is_counted: impl Fn(&Subscription) -> bool,
+    ) -> usize {
         let mut count = 0;
         self.trie.for_each_match(topic, |subscribers| {
-            count += usize::from(subscribers.get(subscriber).is_some());
+            count += usize::from(subscribers.get(subscriber).is_some_and(&is_counted));
         });
         count
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use codec::{SubscriptionIdentifier, SubscriptionOptions, TopicFilter, TopicName};
+use codec::{Qos, SubscriptionIdentifier, SubscriptionOptions, TopicFilter, TopicName};
 
 use crate::compact_map::CompactMap;
 use crate::index::SubscriptionIndex;
@@ -95,6 +95,13 @@ impl<K: Ord + Clone> Router<K> {
     #[doc(hidden)]
     pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
         self.index.count_matching(subscriber, topic)
+    }
+
+    /// Returns how many of those subscriptions have at least this QoS. O(matching filters).
+    #[doc(hidden)]
+    pub fn count_matching_from(&self, subscriber: &K, topic: &TopicName, qos: Qos) -> usize {
+        self.index
+            .count_matching_if(subscriber, topic, |it| it.options.qos >= qos)
     }
 
     /// Iterates over the subscriptions of `subscriber`, in filter order.

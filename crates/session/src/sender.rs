@@ -37,6 +37,7 @@ mod in_flight;
 mod live;
 mod lookahead;
 mod order;
+mod recent;
 mod replay;
 mod resume;
 mod transmit;
@@ -56,6 +57,7 @@ pub use facts::{Bounds, Extent, Facts, Withholding};
 use in_flight::InFlight;
 use lookahead::AckRate;
 use order::RetainedOrder;
+pub use recent::SubscriptionChange;
 use replay::{Disposition, Replay};
 use transmit::PendingDrop;
 use withheld::Withheld;
@@ -126,6 +128,7 @@ pub struct Sender {
     withheld: Option<Box<Withheld>>,
     order: Option<Box<RetainedOrder>>,
     replay: Option<Box<Replay>>,
+    recent: Option<Box<recent::Recent>>,
 }
 
 /// What the sender last requested of the session, beyond the client's window.
@@ -242,6 +245,7 @@ impl Sender {
             self.withheld.as_ref().and_then(|it| it.deadline(now)),
             self.order.as_ref().and_then(|it| it.poll_at(now)),
             self.replay.as_ref().and_then(|it| it.deadline()),
+            self.recent.as_ref().map(|it| it.expires_at),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -334,7 +338,7 @@ impl Sender {
             return;
         }
         self.assigned = position;
-        if delivery.share.is_some() && self.has_marks() {
+        if delivery.share.is_some() {
             self.move_marks(position, context);
         }
         if self.is_hosted && !may_wait_ahead(&delivery) {
@@ -346,19 +350,6 @@ impl Sender {
             packet_id,
             delivery,
         });
-    }
-
-    /// Adjusts the marks for a loan that may have overtaken the session's queue. Such a loan raises
-    /// the position of every queued delivery by one.
-    fn move_marks(&mut self, loan: u64, context: &Context<'_>) {
-        let end = context.facts.extent(self.assigned).end;
-        let held = self.order.iter_mut().flat_map(|it| it.marks_mut());
-        let reads = self.replay.iter_mut().flat_map(|it| it.marks_mut());
-        for mark in held.chain(reads) {
-            if loan < *mark && *mark < end {
-                *mark += 1;
-            }
-        }
     }
 
     /// Returns the positions of the deliveries that wait for the client's window or socket.
@@ -414,6 +405,7 @@ impl Sender {
         if !self.is_hosted {
             return;
         }
+        self.expire_recent(context);
         self.forget_recorded_drops(context);
         self.recheck_long_topics(context);
         self.drop_overdue(context);

@@ -11,7 +11,8 @@ use codec::{
 };
 use session::sender::Acknowledgement::{Puback, Pubcomp, Pubrec};
 use session::sender::{
-    Acknowledgement, Bounds, Extent, Facts, Input, Live, Output, Sender, Withholding,
+    Acknowledgement, Bounds, Extent, Facts, Input, Live, Output, Sender, SubscriptionChange,
+    Withholding,
 };
 use session::{Body, Delivery, Lookahead, Resend, StoredMessage};
 
@@ -22,10 +23,11 @@ struct World {
     bounds: Bounds,
     extent: Extent,
     stored_version: Option<u64>,
-    applied_version: u64,
     /// The message that every reference stands for.
     stored: Option<Arc<StoredMessage>>,
     has_read_error: bool,
+    /// How many subscriptions match any topic, and how many of them are above QoS 0.
+    subscriptions: (usize, usize),
 }
 
 impl Facts for World {
@@ -75,16 +77,16 @@ impl Facts for World {
         filter.as_str() == topic.as_str()
     }
     fn subscriptions_to(&self, _: &TopicName) -> usize {
-        1
+        self.subscriptions.0
+    }
+    fn queued_subscriptions_to(&self, _: &TopicName) -> usize {
+        self.subscriptions.1
     }
     fn shard_of(&self, _: &TopicName) -> u16 {
         0
     }
     fn stored_version(&self, _: &TopicName) -> Option<u64> {
         self.stored_version
-    }
-    fn applied_version(&self, _: &TopicName) -> u64 {
-        self.applied_version
     }
     fn has_unplaced_values(&self, _: &StoredMessage) -> bool {
         false
@@ -96,6 +98,8 @@ struct Tested {
     world: World,
     now: Timestamp,
     last_read: u64,
+    /// When changes of subscriptions are requested.
+    moment: u64,
 }
 
 fn id(number: u16) -> PacketId {
@@ -177,15 +181,16 @@ impl Tested {
             bounds,
             extent: Extent::default(),
             stored_version: None,
-            applied_version: 0,
             stored: None,
             has_read_error: false,
+            subscriptions: (1, 1),
         };
         Self {
             sender: Sender::hosted(window),
             world,
             now: Timestamp::ZERO,
             last_read: u64::MAX,
+            moment: 0,
         }
     }
 
@@ -218,6 +223,31 @@ impl Tested {
             granted,
             after: self.last_read,
         }))
+    }
+
+    /// Records a change from position 10 on, when the replica has applied version 5.
+    fn change(&mut self, filter: &str, before: Option<Qos>, after: Option<Qos>) {
+        let change = SubscriptionChange {
+            filter: TopicFilter::try_from(filter).unwrap(),
+            before,
+            after,
+            from: 10,
+            requested: self.moment,
+            applied: self.moment + 1,
+            versions: [5].into(),
+        };
+        self.sender.record_subscription(self.now, change);
+    }
+
+    /// Assigns a value of the topic `t`, and returns whether the sender drops it.
+    fn drops_value(&mut self, position: u16, version: u64) -> bool {
+        let outputs = self.apply(Input::Assigned {
+            position: position.into(),
+            packet_id: id(position),
+            delivery: delivery("t", Qos::AtLeastOnce, Some(version)),
+        });
+        assert_ne!(outputs, "", "the value waits");
+        outputs.contains("Superseded")
     }
 
     fn subscribe(&mut self, read: u64, topics: impl IntoIterator<Item = String>) -> String {
@@ -413,22 +443,6 @@ fn a_read_covers_its_values_for_a_minute_and_only_if_the_suback_waited_for_its_b
 }
 
 #[test]
-fn a_delayed_read_covers_only_the_values_that_were_stored_before_its_suback() {
-    let mut tested = Tested::new(1);
-    tested.subscribe(1, ["t".to_owned()]);
-    let started = |version| Input::ReadStarted {
-        read: 1,
-        newest: vec![version],
-    };
-    tested.apply(started(5));
-    tested.apply(Input::ReadDelayed { read: 1 });
-    assert_eq!(tested.live("t", Some(4), Qos::AtMostOnce), "Superseded");
-    assert_eq!(tested.live("t", Some(6), Qos::AtMostOnce), "t=6");
-    tested.apply(started(9));
-    assert_eq!(tested.live("t", Some(7), Qos::AtMostOnce), "t=7");
-}
-
-#[test]
 fn a_read_covers_no_topic_of_a_subscription_that_ended_after_its_subscribe_arrived() {
     let filter = |text: &str| TopicFilter::try_from(text).unwrap();
     // With more ended subscriptions than are tracked, it covers nothing.
@@ -447,31 +461,6 @@ fn a_read_covers_no_topic_of_a_subscription_that_ended_after_its_subscribe_arriv
         });
         assert_eq!(tested.live("t", Some(3), Qos::AtMostOnce), "t=3");
         assert_eq!(tested.live("u", Some(4), Qos::AtMostOnce), outputs);
-    }
-}
-
-#[test]
-fn a_cleared_value_is_dropped_although_the_wait_for_the_barrier_has_ended() {
-    // The replica has cleared the topic, lacks the value, or still has the value.
-    for (applied_version, stored_version, is_dropped) in
-        [(5, None, true), (3, None, false), (5, Some(4), false)]
-    {
-        let mut tested = Tested::new(2);
-        tested.world.bounds.early = (0, 0);
-        tested.world.applied_version = applied_version;
-        tested.world.stored_version = stored_version;
-        tested.subscribe(1, ["t".to_owned()]);
-        assert_eq!(tested.live("t", None, Qos::AtMostOnce), "repeat 1");
-
-        let live = tested.live("t", Some(4), Qos::AtMostOnce);
-        assert_eq!(live, if is_dropped { "Superseded" } else { "t=4" });
-        let assigned = tested.apply(Input::Assigned {
-            position: 1,
-            packet_id: id(1),
-            delivery: delivery("t", Qos::AtLeastOnce, Some(4)),
-        });
-        assert_eq!(assigned.contains("Superseded"), is_dropped, "{assigned}");
-        assert_eq!(assigned.contains("PUBLISH 1"), !is_dropped, "{assigned}");
     }
 }
 
@@ -648,5 +637,95 @@ fn a_message_with_many_user_properties_ends_the_lookahead() {
         tested.apply(assigned(5, Arc::clone(&message).into()));
         tested.apply(Input::Settle { is_full: false });
         assert_eq!(Arc::strong_count(&message) > 1, keeps_lookahead);
+    }
+}
+
+const QOS_0: Option<Qos> = Some(Qos::AtMostOnce);
+const QOS_1: Option<Qos> = Some(Qos::AtLeastOnce);
+
+#[test]
+fn a_recent_subscription_gets_no_outdated_value_that_predates_it() {
+    for (position, version, stored, is_dropped) in [
+        (10, 5, None, true),
+        (10, 4, Some(5), true),
+        (10, 5, Some(5), false),
+        (10, 6, None, false),
+        (9, 5, None, false),
+    ] {
+        let mut tested = Tested::new(9);
+        tested.world.stored_version = stored;
+        tested.change("t", None, QOS_1);
+        let dropped = tested.drops_value(position, version);
+        assert_eq!(dropped, is_dropped, "{position} {version} {stored:?}");
+    }
+}
+
+#[test]
+fn an_outdated_value_is_sent_if_an_older_subscription_is_owed_it() {
+    let (new, repeated, raised) = ((None, QOS_1), (QOS_1, QOS_1), (QOS_0, QOS_1));
+    let (removed, lowered) = ((QOS_1, None), (QOS_1, QOS_0));
+    // With a step of 0, all changes are requested before the first takes effect.
+    for (changes, subscriptions, step, is_dropped) in [
+        (vec![new, repeated], (1, 1), 10, true),
+        (vec![raised], (1, 1), 10, true),
+        (vec![new], (2, 1), 10, true),
+        (vec![new], (2, 2), 10, false),
+        (vec![repeated], (1, 1), 10, false),
+        (vec![removed, new], (1, 1), 0, false),
+        (vec![removed, new], (1, 1), 10, true),
+        (vec![lowered, raised], (1, 1), 0, false),
+    ] {
+        let mut tested = Tested::new(9);
+        tested.world.subscriptions = subscriptions;
+        for (before, after) in &changes {
+            tested.change("t", *before, *after);
+            tested.moment += step;
+        }
+        let dropped = tested.drops_value(10, 5);
+        assert_eq!(dropped, is_dropped, "{changes:?} {subscriptions:?}");
+    }
+}
+
+#[test]
+fn a_recent_subscription_at_qos_0_loses_only_outdated_values_from_the_shard() {
+    for (published, subscriptions, outputs) in [
+        (Qos::AtLeastOnce, 1, "Superseded"),
+        (Qos::AtLeastOnce, 2, "t=5"),
+        (Qos::AtMostOnce, 1, "t=5"),
+    ] {
+        let mut tested = Tested::new(1);
+        tested.world.subscriptions = (subscriptions, 0);
+        tested.change("t", None, QOS_0);
+        let mut delivery = delivery("t", published, Some(5));
+        delivery.qos = Qos::AtMostOnce;
+        let live = Live {
+            delivery,
+            granted: Qos::AtMostOnce,
+            after: 0,
+        };
+        assert_eq!(tested.apply(Input::Live(live)), outputs);
+    }
+}
+
+#[test]
+fn beyond_the_bounds_of_recent_subscriptions_no_value_is_dropped() {
+    for (added, removed, seconds, is_dropped) in [
+        (1_023, 10, 59, true),
+        (1_024, 0, 0, false),
+        (0, 200, 0, false),
+        (0, 0, 60, false),
+    ] {
+        let mut tested = Tested::new(9);
+        tested.change("t", None, QOS_1);
+        for number in 0..added {
+            tested.change(&format!("added/{number}"), None, QOS_1);
+        }
+        for number in 0..removed {
+            tested.change(&format!("removed/{number}"), QOS_1, None);
+        }
+        tested.now = Timestamp::ZERO.plus(Duration::from_secs(seconds));
+        tested.apply(Input::Settle { is_full: false });
+        let dropped = tested.drops_value(10, 5);
+        assert_eq!(dropped, is_dropped, "{added} {removed} {seconds}");
     }
 }

@@ -1,6 +1,5 @@
 //! The entry that stores a retained value also delivers it, in order with its publisher's other messages.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use codec::{Packet, ProtocolVersion, Qos, ReasonCode};
@@ -435,62 +434,25 @@ async fn a_lagging_replica_delays_acknowledgements_beyond_its_receipt_window() {
     assert_eq!(source.expect_puback(2).await, ReasonCode::Success);
 }
 
-/// Takes messages until `end` has arrived, and every other topic has been cleared.
-async fn take_until_cleared(hub: &mut Client, end: &str) {
-    let mut uncleared = BTreeSet::new();
-    let mut has_ended = false;
-    while !has_ended || !uncleared.is_empty() {
-        let what = format!("{end}, and the deletions of {uncleared:?}");
-        let packet = hub.expect(&what, |packet| Some(packet.clone())).await;
-        let Packet::Publish(publish) = packet else {
-            continue;
-        };
-        let topic = publish.topic.unwrap().as_str().to_owned();
-        if topic == end {
-            has_ended = true;
-        } else if publish.payload.is_empty() {
-            uncleared.remove(&topic);
-        } else {
-            uncleared.insert(topic);
-        }
-    }
-}
-
-/// A persistent subscription starts to receive QoS 1 messages slightly before QoS 0 messages. With the
-/// lowered threshold, live messages do not wait for the barrier of its read.
+/// A group responds from shard 0, whose log is longer than that of the topic's shard.
 #[tokio::test]
-async fn a_new_subscription_does_not_end_on_a_cleared_value() {
-    let name = "a_new_subscription_does_not_end_on_a_cleared_value";
-    let options = ClusterOptions {
-        environment: &[("HOLDFAST_TEST_THRESHOLDS", "early_messages=1")],
-        ..sharded()
-    };
-    let cluster = Cluster::start(name, options).await;
-    let mut writer = publisher(&cluster, 1, "writer", V5).await;
-    for round in 0..20 {
-        let mut hubs = Vec::new();
-        for (number, node) in (0..12).zip([1, 2, 3].into_iter().cycle()) {
-            let hub = ConnectOptions::persistent(format!("hub-{round}-{number}"), V5);
-            hubs.push(Client::connect_any(&[cluster.mqtt(node)], &hub, cluster.history()).await);
-        }
-        for (id, hub) in (1..).zip(&mut hubs) {
-            hub.send_subscribe(&format!("{round}/#"), Qos::AtMostOnce)
-                .await;
-            let topic = format!("{round}/{id}");
-            for (payload, qos) in [("on", Qos::AtLeastOnce), ("", Qos::AtMostOnce)] {
-                let value = Sent::new(&topic, payload, qos).retained();
-                writer.send(&value.packet(id, false)).await;
-            }
-        }
-        for (id, _) in (1..).zip(&hubs) {
-            writer.expect_puback(id).await;
-        }
-        let end = format!("{round}/end");
-        let last = Sent::new(&end, "end", Qos::AtLeastOnce).retained();
-        writer.send(&last.packet(1, false)).await;
-        writer.expect_puback(1).await;
-        for hub in &mut hubs {
-            take_until_cleared(hub, &end).await;
-        }
+async fn a_retained_message_for_a_group_and_a_transient_subscriber_is_acknowledged() {
+    let name = "a_retained_message_for_a_group_and_a_transient_subscriber_is_acknowledged";
+    let cluster = Cluster::start(name, sharded()).await;
+    let worker = ConnectOptions::persistent("worker", V5);
+    let mut worker = Client::connect_any(&[cluster.mqtt(1)], &worker, cluster.history()).await;
+    worker.subscribe("$share/g/t/#", Qos::AtLeastOnce).await;
+    let mut source = publisher(&cluster, 1, "source", V5).await;
+    for job in payloads("job", 0..200).chunks(1) {
+        publish_all(&mut source, Qos::AtLeastOnce, "t/jobs", job).await;
+    }
+    let dashboard = ConnectOptions::transient("dashboard", V5);
+    let _dashboard = subscriber(&cluster, 1, &dashboard, Qos::AtLeastOnce).await;
+
+    // The order of the two responses varies.
+    for id in 1..=48 {
+        let value = Sent::new(&format!("t/{id}"), "v", Qos::AtLeastOnce).retained();
+        source.send(&value.packet(id, false)).await;
+        source.expect_puback(id).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use codec::{Timestamp, TopicFilter, TopicName};
+use codec::{Qos, Timestamp, TopicFilter, TopicName};
 use raft_store::Shard;
 use session::sender::{self, Bounds, Extent, Facts, Input, Output};
 use session::{Body, Lookahead, StoredMessage};
@@ -160,7 +160,13 @@ impl Facts for ConnectionFacts<'_> {
     fn subscriptions_to(&self, topic: &TopicName) -> usize {
         self.local
             .registry
-            .subscriptions_to(self.client.holder.connection, topic)
+            .subscriptions_to(self.client.holder.connection, topic, Qos::AtMostOnce)
+    }
+
+    fn queued_subscriptions_to(&self, topic: &TopicName) -> usize {
+        self.local
+            .registry
+            .subscriptions_to(self.client.holder.connection, topic, Qos::AtLeastOnce)
     }
 
     fn shard_of(&self, topic: &TopicName) -> u16 {
@@ -174,14 +180,6 @@ impl Facts for ConnectionFacts<'_> {
             .shards
             .shard(self.broker.cluster.shard_of_topic(topic))?;
         shard.with_machine(|machine| machine.retained_version(topic))
-    }
-
-    fn applied_version(&self, topic: &TopicName) -> u64 {
-        let cluster = &self.broker.cluster;
-        let Some(shard) = cluster.shards.shard(cluster.shard_of_topic(topic)) else {
-            return 0;
-        };
-        shard.with_machine(raft_store::Machine::newest_retained_version)
     }
 
     fn has_unplaced_values(&self, stored: &StoredMessage) -> bool {

@@ -129,21 +129,22 @@ impl Connection {
         self.retained.record_live(topic, live);
     }
 
-    /// Returns the newest retained version of each local replica, by shard.
-    fn applied_versions(&self) -> Vec<u64> {
-        let shards = self.broker.cluster.shards.iter();
-        shards
-            .map(|shard| shard.with_machine(raft_store::Machine::newest_retained_version))
-            .collect()
-    }
-
     /// Prunes versions that the local replica has stored, since it cannot return older ones.
     fn forget_known_versions(&mut self) {
-        let known = self.applied_versions();
+        let broker = Arc::clone(&self.broker);
+        let newest = |shard: &raft_store::Shard| {
+            shard.with_machine(raft_store::Machine::newest_retained_version)
+        };
+        let known: BTreeMap<ShardId, u64> = broker
+            .cluster
+            .shards
+            .iter()
+            .map(|shard| (shard.id(), newest(shard)))
+            .collect();
         let retained = &mut self.retained;
         retained.live_versions.retain(|_, live| {
             known
-                .get(usize::from(live.shard.0))
+                .get(&live.shard)
                 .is_none_or(|known| *known < live.version)
         });
         retained.live_versions_max = retained.live_versions.len().saturating_mul(2);
@@ -181,11 +182,9 @@ impl Connection {
 
     /// Sends a SUBACK whose barrier has timed out, so that the client does not keep waiting.
     pub(super) fn acknowledge_unread(&mut self) {
-        while let Some(read) = self.retained.take_overdue(self.arrived) {
-            let newest = self.applied_versions();
-            self.inform_sender(Input::ReadStarted { read, newest });
-            self.inform_sender(Input::ReadDelayed { read });
-            self.acknowledge_subscribe(read);
+        while let Some(subscribe) = self.retained.take_overdue(self.arrived) {
+            self.inform_sender(Input::ReadDelayed { read: subscribe });
+            self.acknowledge_subscribe(subscribe);
         }
     }
 

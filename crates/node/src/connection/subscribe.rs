@@ -97,13 +97,7 @@ impl Connection {
             self.send_suback(packet_id, reason_codes);
             return Ok(());
         }
-        let (reads_retained, mut from) = (self.announce_read(tag, &accepted), 0);
-        if reads_retained {
-            from = self
-                .session_store
-                .extent(&self.broker, &self.client, u64::MAX)
-                .end;
-        }
+        let reads_retained = self.announce_read(tag, &accepted);
         let pending = Pending::Subscribe {
             is_repeated: self.has_all(&accepted),
             packet_id,
@@ -112,7 +106,7 @@ impl Connection {
             accepted: accepted.clone(),
             bytes: accepted.iter().map(|(it, _)| filter_bytes(it)).sum(),
             reads_retained,
-            from,
+            from: self.queue_end(),
             ended: Vec::new(),
         };
         self.subscriptions.pending.insert(tag, pending);
@@ -330,14 +324,20 @@ impl Connection {
         (existed, newest)
     }
 
-    /// Records subscriptions that the session's shard has added.
-    fn added_in_shard(&mut self, accepted: &[(TopicFilter, Subscription)], existed: &[bool]) {
-        let connection = self.client.holder.connection;
-        for (filter, subscription) in accepted {
-            self.local
-                .registry
-                .subscribe(connection, filter, subscription);
-        }
+    /// Records subscriptions that the session's shard has added. The deliveries below the position `from`
+    /// predate them.
+    fn added_in_shard(
+        &mut self,
+        tag: u64,
+        accepted: &[(TopicFilter, Subscription)],
+        existed: &[bool],
+        from: u64,
+    ) {
+        self.change_in_registry(
+            accepted.iter().map(|(filter, it)| (filter, Some(it))),
+            tag,
+            from,
+        );
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             let added = existed.iter().filter(|existed| !**existed).count();
             hosted.subscriptions = hosted.subscriptions.saturating_add(added);
@@ -350,15 +350,16 @@ impl Connection {
     /// Handles the response to `Subscribe` or `Unsubscribe`, which took effect at `index`.
     pub(super) fn on_subscription_response(&mut self, tag: u64, index: u64, response: &Response) {
         match (self.subscriptions.pending.get_mut(&tag), response) {
-            (Some(Pending::Subscribe { .. }), Response::Subscribed { existed }) => {
+            (Some(Pending::Subscribe { from, .. }), Response::Subscribed { existed }) => {
+                let from = *from;
                 let accepted = self.on_subscribed(tag, existed);
-                self.added_in_shard(&accepted, existed);
+                self.added_in_shard(tag, &accepted, existed, from);
                 self.await_all_visible(tag, Change::Shard(self.client.shard, index), &accepted);
             }
             (Some(Pending::Replacement { added }), Response::Subscribed { existed }) => {
                 let added = mem::take(added);
                 self.subscriptions.pending.remove(&tag);
-                self.added_in_shard(&added, existed);
+                self.added_in_shard(tag, &added, existed, self.queue_end());
             }
             (Some(Pending::Unsubscribe { .. }), Response::Unsubscribed { existed }) => {
                 self.on_unsubscribed(tag, existed.clone());

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use codec::{ClientId, Message, Timestamp, TopicFilter, TopicName};
+use codec::{ClientId, Message, Qos, Timestamp, TopicFilter, TopicName};
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 use raft_store::{CloseReason, ConnectionId, Epoch};
@@ -328,9 +328,18 @@ impl Registry {
         replaced.is_some()
     }
 
-    /// Returns the number of a connection's unshared subscriptions that match a topic.
-    pub(crate) fn subscriptions_to(&self, connection: ConnectionId, topic: &TopicName) -> usize {
-        self.live.read().router.count_matching(&connection, topic)
+    /// Returns the number of a connection's unshared subscriptions that match a topic, and have at least
+    /// this QoS.
+    pub(crate) fn subscriptions_to(
+        &self,
+        connection: ConnectionId,
+        topic: &TopicName,
+        qos: Qos,
+    ) -> usize {
+        self.live
+            .read()
+            .router
+            .count_matching_from(&connection, topic, qos)
     }
 
     /// Closes the connections that have a subscription, because they may have missed messages.

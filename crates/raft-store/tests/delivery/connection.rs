@@ -36,7 +36,7 @@ pub(crate) struct Connection {
     pub(crate) responses: VecDeque<Response>,
     pub(crate) from_client: VecDeque<Acknowledgement>,
     pub(crate) to_client: VecDeque<Packet>,
-    sender: Sender,
+    pub(crate) sender: Sender,
     is_resumed: bool,
     recorded: Vec<Acknowledgement>,
     /// The PUBLISH packets that take quota, and whether each is at QoS 2.
@@ -146,10 +146,6 @@ impl Facts for Surroundings<'_> {
 
     fn stored_version(&self, topic: &TopicName) -> Option<u64> {
         self.replica.retained_version(topic)
-    }
-
-    fn applied_version(&self, _: &TopicName) -> u64 {
-        self.replica.newest_retained_version()
     }
 
     fn has_unplaced_values(&self, message: &StoredMessage) -> bool {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use codec::{Message, Qos, TopicFilter, TopicName};
 use raft_store::model::command::DeliverRetained;
 use raft_store::{Command, Response, RetainedCopy};
-use session::sender::Input;
+use session::sender::{Input, SubscriptionChange};
 
 use super::{Run, filter};
 use crate::client::number_of;
@@ -27,8 +27,6 @@ struct Replay {
     has_old: bool,
     /// Whether the SUBACK does not wait for the barrier.
     is_delayed: bool,
-    /// The newest version of the local replica when a delayed SUBACK was sent.
-    newest_at_suback: Option<u64>,
     /// The subscriptions that were removed before the new one took effect.
     ended: Vec<TopicFilter>,
     /// Stored, and not yet routed.
@@ -153,15 +151,21 @@ impl Run {
         connection.is_woken = true;
     }
 
-    fn delay_read(&mut self, replay: &mut Replay) {
-        let replica = &self.cluster.nodes[self.connections.last().unwrap().node].replica;
-        let newest = replica.newest_retained_version();
-        replay.newest_at_suback = Some(newest);
-        self.inform(Input::ReadStarted {
-            read: READ,
-            newest: vec![newest],
-        });
-        self.inform(Input::ReadDelayed { read: READ });
+    /// Tells the sender that a subscription was added or removed.
+    fn record_subscription(&mut self, text: &str, is_added: bool, from: u64) {
+        let connection = self.connections.last_mut().unwrap();
+        let replica = &self.cluster.nodes[connection.node].replica;
+        let change = SubscriptionChange {
+            filter: filter(text),
+            before: (!is_added).then_some(Qos::ExactlyOnce),
+            after: is_added.then_some(Qos::ExactlyOnce),
+            from,
+            // Every removal takes effect after the SUBSCRIBE has arrived.
+            requested: 0,
+            applied: 1,
+            versions: [replica.newest_retained_version()].into(),
+        };
+        connection.sender.record_subscription(self.now, change);
     }
 
     fn on_response(
@@ -173,6 +177,7 @@ impl Run {
         match *response {
             Response::Subscribed { .. } => {
                 self.filters.push(filter(NEW));
+                self.record_subscription(NEW, true, from);
                 self.inform(Input::Subscribed {
                     read: READ,
                     from,
@@ -180,7 +185,7 @@ impl Run {
                     ended: replay.ended.clone(),
                 });
                 if replay.is_delayed {
-                    self.delay_read(replay);
+                    self.inform(Input::ReadDelayed { read: READ });
                 }
                 self.propose(Command::Barrier);
             }
@@ -197,6 +202,7 @@ impl Run {
             }
             Response::Unsubscribed { .. } => {
                 self.filters.retain(|it| *it != filter(OLD));
+                self.record_subscription(OLD, false, 0);
                 replay.ended.push(filter(OLD));
                 self.inform(Input::SubscriptionsChanged {
                     gone: vec![filter(OLD)],
@@ -218,8 +224,7 @@ impl Run {
         for stored in page.messages {
             let (mut message, version) = (stored.message.clone(), stored.retained_version.unwrap());
             replay.after = Some(message.topic.clone());
-            let follows_suback = replay.newest_at_suback.is_some_and(|it| it < version);
-            if follows_suback || (replay.has_old && message.topic.as_str() == OLD) {
+            if replay.is_delayed || (replay.has_old && message.topic.as_str() == OLD) {
                 message.payload = (number_of(&message).unwrap() + COPY)
                     .to_be_bytes()
                     .to_vec()
@@ -281,7 +286,7 @@ impl Run {
                 continue;
             }
             last.insert(value.topic.clone(), number);
-            // Messages that follow a delayed SUBACK are owed, even after the stored copy of a newer one.
+            // After a delayed SUBACK, live messages may follow the stored copy of a newer one.
             let is_in_order = if value.number < COPY {
                 newest.insert(&value.topic, number) < Some(number)
             } else {

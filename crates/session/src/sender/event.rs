@@ -156,8 +156,7 @@ pub enum Input {
         /// The subscriptions that it has replaced or removed.
         gone: Vec<TopicFilter>,
     },
-    /// The versions that a read covers are known, before its SUBACK was sent: those of its barriers,
-    /// or those of the local replicas if [`Input::ReadDelayed`] follows. Only the first one counts.
+    /// The barriers of a read have completed, before its SUBACK was sent.
     ReadStarted {
         /// The `read` of [`Input::Subscribed`].
         read: u64,

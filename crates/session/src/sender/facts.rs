@@ -69,17 +69,17 @@ pub trait Facts {
     /// Returns the number of the session's unshared subscriptions that match a topic.
     fn subscriptions_to(&self, topic: &TopicName) -> usize;
 
+    /// Returns how many of [`Self::subscriptions_to`] have QoS 1 or 2.
+    #[doc(hidden)]
+    fn queued_subscriptions_to(&self, topic: &TopicName) -> usize {
+        self.subscriptions_to(topic)
+    }
+
     /// Returns the shard of a retained topic. Versions are comparable only within a shard.
     fn shard_of(&self, topic: &TopicName) -> u16;
 
     /// Returns the version of a topic's retained message, if it has one.
     fn stored_version(&self, topic: &TopicName) -> Option<u64>;
-
-    /// Returns the newest retained version that the local replica of a topic's shard has applied, or
-    /// 0 if that version is unknown.
-    fn applied_version(&self, _topic: &TopicName) -> u64 {
-        0
-    }
 
     /// Returns whether older values of this message's topic may still be on their way to the
     /// session's queue, for example in a deferred fan-out. The message must not overtake them.

@@ -4,9 +4,7 @@
 //! SUBSCRIBE arrived. Whatever another subscription is owed stays in its order.
 //! - A retained value that was stored before the read's barrier is *covered*: its publisher started
 //!   before the SUBACK, and the read yields that value, a newer one or, after a deletion, none. Its
-//!   live copy is dropped. While the barrier is pending, the same happens to a value whose topic has
-//!   since been cleared, because the subscription may have started too late for the deletion. If the
-//!   SUBACK cannot wait for the barrier, the read covers what the local replica has stored by then.
+//!   live copy is dropped.
 //! - Any other live message that arrives during the read is *early*, and waits until the retained
 //!   messages have been sent. One that has a packet ID is *postponed*, within half of the window.
 //!   At a bound, or if the read stalls, all are released and interleave with the rest of the read.
@@ -74,7 +72,7 @@ struct Read {
     filters: Vec<(TopicFilter, bool)>,
     /// Deliveries below this position predate the subscriptions.
     from: u64,
-    /// The newest version that the read covers, by shard; empty until its SUBACK is sent.
+    /// The newest version that the read covers, by shard; empty until its barriers have completed.
     newest: Vec<u64>,
     phase: Phase,
 }
@@ -109,8 +107,6 @@ struct Match<'a> {
     /// Whether one of them has Retain As Published.
     keeps_retain: bool,
     is_covered: bool,
-    /// Whether the barrier is pending, and the message is a value that has since been cleared.
-    is_cleared: bool,
 }
 
 impl Read {
@@ -135,8 +131,7 @@ impl Read {
         let is_covered = message
             .retained_version
             .is_some_and(|version| newest() >= Some(&version));
-        let is_cleared = self.newest.is_empty() && disposition::is_cleared(message, context);
-        if !is_covered && !is_cleared && !self.blocks_live() {
+        if !is_covered && !self.blocks_live() {
             return None;
         }
         let mut found = Match {
@@ -144,7 +139,6 @@ impl Read {
             filters: 0,
             keeps_retain: false,
             is_covered,
-            is_cleared,
         };
         for (filter, keeps_retain) in &self.filters {
             if context.facts.covers(filter, topic) {
@@ -317,7 +311,7 @@ impl Sender {
         context: &mut Context<'_>,
     ) {
         self.change_reads(context, |read| {
-            if read.id == id && read.newest.is_empty() {
+            if read.id == id {
                 read.newest = mem::take(&mut newest);
             }
             true
@@ -336,12 +330,10 @@ impl Sender {
         }
     }
 
-    /// Ends the wait for a read whose SUBACK was sent before its barriers. The barriers may follow
-    /// values that were published after the SUBACK, and whose live copies must not be dropped. The read
-    /// therefore keeps only the versions that it covers already, and is forgotten if it has none.
+    /// Forgets a read whose SUBACK was sent before its barriers. It may cover values that were
+    /// published after the SUBACK, and their live copies must not be dropped.
     pub(super) fn on_read_delayed(&mut self, id: u64, context: &mut Context<'_>) {
-        self.change_reads(context, |read| read.id != id || !read.newest.is_empty());
-        self.unblock_live(context, |read| read.id == id);
+        self.change_reads(context, |read| read.id != id);
     }
 
     /// Ends the wait for the reads whose messages have been sent, or for all if they have stalled.

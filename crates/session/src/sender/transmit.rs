@@ -69,6 +69,25 @@ impl Sender {
         }
     }
 
+    /// Adjusts the marks for a loan that may have overtaken the session's queue. Such a loan raises
+    /// the position of every queued delivery by one.
+    pub(super) fn move_marks(&mut self, loan: u64, context: &Context<'_>) {
+        if let Some(recent) = &mut self.recent {
+            recent.record_loan(loan);
+        }
+        if !self.has_marks() {
+            return;
+        }
+        let end = context.facts.extent(self.assigned).end;
+        let held = self.order.iter_mut().flat_map(|it| it.marks_mut());
+        let reads = self.replay.iter_mut().flat_map(|it| it.marks_mut());
+        for mark in held.chain(reads) {
+            if loan < *mark && *mark < end {
+                *mark += 1;
+            }
+        }
+    }
+
     /// Returns the oldest held QoS 0 message, if the deliveries that must precede it have been
     /// sent.
     fn release_held(&mut self, first_unsent: u64) -> Option<Delivery> {

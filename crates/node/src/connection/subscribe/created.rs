@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::sync::Arc;
 
 use codec::{Qos, RetainHandling, TopicFilter};
+use raft_store::Machine;
 use session::Subscription;
-use session::sender::Input;
+use session::sender::{Input, SubscriptionChange};
 
 use super::pending::Pending;
 use crate::connection::Connection;
@@ -35,6 +37,58 @@ impl Connection {
             .registry
             .subscription(self.client.holder.connection, filter);
         self.has_lowered_qos |= before.is_some_and(|it| it.options.qos != Qos::AtMostOnce);
+    }
+
+    /// Applies the changes that the shard of a hosted session has made to its subscriptions, where `None`
+    /// is a removal. `requested` is the tag of their packet, and the deliveries below `from` predate them.
+    pub(super) fn change_in_registry<'a>(
+        &mut self,
+        changes: impl Iterator<Item = (&'a TopicFilter, Option<&'a Subscription>)>,
+        requested: u64,
+        from: u64,
+    ) {
+        let applied = self.tag();
+        let (registry, connection) = (&self.local.registry, self.client.holder.connection);
+        let mut unshared = Vec::new();
+        for (filter, subscription) in changes {
+            if !filter.is_shared() {
+                let before = registry.subscription(connection, filter);
+                let after = subscription.map(|it| it.options.qos);
+                unshared.push((filter, before.map(|it| it.options.qos), after));
+            }
+            match subscription {
+                Some(subscription) => drop(registry.subscribe(connection, filter, subscription)),
+                None => registry.unsubscribe(connection, filter),
+            }
+        }
+        // Read after the changes, so that the node matches every newer value against them.
+        let shards = self.broker.cluster.shards.iter();
+        let versions: Arc<[u64]> = shards
+            .map(|shard| shard.with_machine(Machine::newest_retained_version))
+            .collect();
+        for (filter, before, after) in unshared {
+            let change = SubscriptionChange {
+                // The filter of an UNSUBSCRIBE would keep the whole read buffer in memory.
+                filter: if after.is_some() {
+                    filter.clone()
+                } else {
+                    filter.detached()
+                },
+                before,
+                after,
+                from,
+                requested,
+                applied,
+                versions: Arc::clone(&versions),
+            };
+            self.sender.record_subscription(self.now, change);
+        }
+    }
+
+    /// Returns the position of the session's next delivery, as far as this node knows.
+    pub(super) fn queue_end(&self) -> u64 {
+        let store = &self.session_store;
+        store.extent(&self.broker, &self.client, u64::MAX).end
     }
 
     /// Drops the reads with Retain Handling 1 of subscriptions that `existed` [MQTT-3.3.1-10], and tells

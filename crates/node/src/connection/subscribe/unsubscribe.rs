@@ -111,16 +111,12 @@ impl Connection {
         };
         let filters = mem::take(filters);
         *bytes = 0;
+        *existed = Some(result.clone());
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
-            for filter in &filters {
-                self.local
-                    .registry
-                    .unsubscribe(self.client.holder.connection, filter);
-            }
             let removed = result.iter().filter(|existed| **existed).count();
             hosted.subscriptions = hosted.subscriptions.saturating_sub(removed);
+            self.change_in_registry(filters.iter().map(|filter| (filter, None)), tag, 0);
         }
-        *existed = Some(result.clone());
         let ended = filters.iter().zip(&result).filter(|(_, existed)| **existed);
         self.subscriptions.record_ended(ended.map(|(it, _)| it));
         self.review_membership_for(filters.iter());

@@ -15,6 +15,9 @@ impl Sender {
         message: &StoredMessage,
         context: &Context<'_>,
     ) -> Disposition {
+        if self.is_stale_live(message, context) {
+            return Disposition::Dropped(Loss::Superseded);
+        }
         let Some(replay) = &self.replay else {
             return Disposition::Send;
         };
@@ -24,9 +27,6 @@ impl Sender {
         };
         if !replay.is_only_match(&found, &message.message.topic, context) {
             return Disposition::Send;
-        }
-        if found.is_cleared {
-            return Disposition::Dropped(Loss::Superseded);
         }
         if found.is_covered
             && let Some(dropped) = drop_covered(message, true, context)
@@ -48,6 +48,9 @@ impl Sender {
         message: &StoredMessage,
         context: &Context<'_>,
     ) -> Disposition {
+        if self.is_stale_assigned(next, message, context) {
+            return Disposition::Dropped(Loss::Superseded);
+        }
         let Some(replay) = &self.replay else {
             return Disposition::Send;
         };
@@ -67,9 +70,6 @@ impl Sender {
         if is_stored_copy || !replay.is_only_match(&found, topic, context) {
             return Disposition::Send;
         }
-        if found.is_cleared {
-            return Disposition::Dropped(Loss::Superseded);
-        }
         if found.is_covered
             && let Some(dropped) = drop_covered(message, is_sent, context)
         {
@@ -87,18 +87,6 @@ impl Sender {
         }
         Disposition::Early
     }
-}
-
-/// Returns whether the local replica has stored this retained value, and has no value for its topic now.
-pub(super) fn is_cleared(message: &StoredMessage, context: &Context<'_>) -> bool {
-    let Some(version) = message.retained_version else {
-        return false;
-    };
-    let topic = &message.message.topic;
-    // The replica advances meanwhile, so it must have the value before the topic is looked up.
-    !message.message.payload.is_empty()
-        && context.facts.applied_version(topic) >= version
-        && context.facts.stored_version(topic).is_none()
 }
 
 /// Returns how the live copy of a covered value is dropped, or `None` if it must be sent. `is_sent`

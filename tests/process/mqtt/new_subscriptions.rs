@@ -1,0 +1,122 @@
+//! A persistent subscription starts to receive QoS 1 messages slightly before QoS 0 messages, and must
+//! still end on the stored value of each topic (G13).
+
+use std::collections::BTreeSet;
+
+use codec::{Packet, ProtocolVersion, Qos, RetainHandling, SubscriptionOptions};
+use testkit::{Client, Cluster, ClusterOptions, ConnectOptions};
+
+use crate::harness::exchange::Sent;
+use crate::harness::scene::{options, publisher, sharded};
+
+const V5: ProtocolVersion = ProtocolVersion::V5;
+
+/// How a client subscribes to the topics of a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    Once(Qos),
+    Twice,
+    Overlapping,
+    WithoutStoredValues(Qos),
+    /// It has the same filter at QoS 0 already.
+    Raising,
+}
+
+const WAYS: [Way; 7] = [
+    Way::Once(Qos::AtMostOnce),
+    Way::Once(Qos::AtLeastOnce),
+    Way::Twice,
+    Way::Overlapping,
+    Way::WithoutStoredValues(Qos::AtMostOnce),
+    Way::WithoutStoredValues(Qos::AtLeastOnce),
+    Way::Raising,
+];
+
+async fn send_subscribes(hub: &mut Client, round: u32, way: Way) {
+    let all = format!("{round}/#");
+    match way {
+        Way::Once(qos) => drop(hub.send_subscribe(&all, qos).await),
+        Way::Raising => drop(hub.send_subscribe(&all, Qos::AtLeastOnce).await),
+        Way::Twice | Way::Overlapping => {
+            let wildcard = if way == Way::Twice { '#' } else { '+' };
+            for filter in [all, format!("{round}/{wildcard}")] {
+                hub.send_subscribe(&filter, Qos::AtLeastOnce).await;
+            }
+        }
+        Way::WithoutStoredValues(qos) => {
+            let mut options = SubscriptionOptions::new(qos);
+            options.retain_handling = RetainHandling::DoNotSend;
+            hub.send_subscribe_with(&all, options, None).await;
+        }
+    }
+}
+
+/// Takes messages until `end` has arrived, and every other topic has been cleared.
+async fn take_until_cleared(hub: &mut Client, end: &str) {
+    let mut uncleared = BTreeSet::new();
+    let mut has_ended = false;
+    while !has_ended || !uncleared.is_empty() {
+        let what = format!("{end}, and the deletions of {uncleared:?}");
+        let packet = hub.expect(&what, |packet| Some(packet.clone())).await;
+        let Packet::Publish(publish) = packet else {
+            continue;
+        };
+        let topic = publish.topic.unwrap().as_str().to_owned();
+        if topic == end {
+            has_ended = true;
+        } else if publish.payload.is_empty() {
+            uncleared.remove(&topic);
+        } else {
+            uncleared.insert(topic);
+        }
+    }
+}
+
+async fn subscribe_while_values_are_cleared(cluster: &Cluster, writer: &mut Client, round: u32) {
+    let mut hubs = Vec::new();
+    let nodes = [1, 2, 3].into_iter().cycle();
+    for (number, (way, node)) in WAYS.repeat(2).into_iter().zip(nodes).enumerate() {
+        let hub = ConnectOptions::persistent(format!("hub-{round}-{number}"), V5);
+        let mut hub = Client::connect_any(&[cluster.mqtt(node)], &hub, cluster.history()).await;
+        if way == Way::Raising {
+            hub.subscribe(&format!("{round}/#"), Qos::AtMostOnce).await;
+        }
+        hubs.push((hub, way));
+    }
+    for (id, (hub, way)) in (1..).zip(&mut hubs) {
+        send_subscribes(hub, round, *way).await;
+        let topic = format!("{round}/{id}");
+        for (payload, qos) in [("on", Qos::AtLeastOnce), ("", Qos::AtMostOnce)] {
+            let value = Sent::new(&topic, payload, qos).retained();
+            writer.send(&value.packet(id, false)).await;
+        }
+    }
+    for (id, _) in (1..).zip(&hubs) {
+        writer.expect_puback(id).await;
+    }
+    let end = format!("end/{round}");
+    let last = Sent::new(&end, "end", Qos::AtLeastOnce).retained();
+    writer.send(&last.packet(1, false)).await;
+    writer.expect_puback(1).await;
+    for (hub, _) in &mut hubs {
+        hub.send_subscribe(&end, Qos::AtLeastOnce).await;
+        take_until_cleared(hub, &end).await;
+    }
+}
+
+/// With the lowered threshold, live messages do not wait for the barrier of a read.
+#[tokio::test]
+async fn a_new_subscription_does_not_end_on_a_cleared_value() {
+    let name = "a_new_subscription_does_not_end_on_a_cleared_value";
+    for options in [options(), sharded()] {
+        let options = ClusterOptions {
+            environment: &[("HOLDFAST_TEST_THRESHOLDS", "early_messages=1")],
+            ..options
+        };
+        let cluster = Cluster::start(name, options).await;
+        let mut writer = publisher(&cluster, 1, "writer", V5).await;
+        for round in 0..15 {
+            subscribe_while_values_are_cleared(&cluster, &mut writer, round).await;
+        }
+    }
+}
