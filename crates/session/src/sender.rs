@@ -120,6 +120,10 @@ pub struct Sender {
     assigned: u64,
     /// The highest position that an earlier connection may have sent.
     resumed: u64,
+    /// Whether the session has assigned a message of a shared subscription.
+    has_loans: bool,
+    /// The messages with lower IDs predate the last SUBSCRIBE.
+    first_new_body_id: u64,
     /// The drops that the shard has not recorded yet, oldest first.
     dropped: VecDeque<PendingDrop>,
     ack_delay: AckDelay,

@@ -729,3 +729,21 @@ fn beyond_the_bounds_of_recent_subscriptions_no_value_is_dropped() {
         assert_eq!(dropped, is_dropped, "{added} {removed} {seconds}");
     }
 }
+
+#[test]
+fn a_backlog_that_loans_have_raised_is_not_taken_for_new_deliveries() {
+    // The message of the delivery has the ID 0.
+    for (next_body_id, is_dropped) in [(1, false), (0, true)] {
+        let mut tested = Tested::new(9);
+        tested.sender.record_subscribe(next_body_id);
+        let mut loan = delivery("job", Qos::AtLeastOnce, None);
+        loan.share = Some(TopicFilter::try_from("$share/g/job").unwrap().into());
+        tested.apply(Input::Assigned {
+            position: 9,
+            packet_id: id(9),
+            delivery: loan,
+        });
+        tested.change("t", None, QOS_1);
+        assert_eq!(tested.drops_value(10, 5), is_dropped);
+    }
+}

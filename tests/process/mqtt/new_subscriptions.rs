@@ -1,5 +1,5 @@
 //! A persistent subscription starts to receive QoS 1 messages slightly before QoS 0 messages, and must
-//! still end on the stored value of each topic (G13).
+//! still end on the stored value of each topic (G13), without losing what its session has queued (G1).
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use codec::{Packet, ProtocolVersion, Qos, RetainHandling, SubscriptionOptions};
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions};
 
 use crate::harness::exchange::Sent;
-use crate::harness::scene::{options, publisher, sharded};
+use crate::harness::scene::{options, payloads, publish_all, publisher, sharded};
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 
@@ -117,6 +117,47 @@ async fn a_new_subscription_does_not_end_on_a_cleared_value() {
         let mut writer = publisher(&cluster, 1, "writer", V5).await;
         for round in 0..15 {
             subscribe_while_values_are_cleared(&cluster, &mut writer, round).await;
+        }
+    }
+}
+
+/// The jobs overtake the backlog, and so move it past the position at which the SUBSCRIBE arrived.
+#[tokio::test]
+async fn a_group_member_that_subscribes_again_keeps_its_backlog_of_values() {
+    let name = "a_group_member_that_subscribes_again_keeps_its_backlog_of_values";
+    let cluster = Cluster::start(name, options()).await;
+    let node = [cluster.mqtt(1)];
+    let mut writer = publisher(&cluster, 2, "writer", V5).await;
+    let values = payloads("v", 0..100);
+    for handling in [RetainHandling::Send, RetainHandling::DoNotSend] {
+        let (topic, jobs) = (format!("{handling:?}/state"), format!("{handling:?}/jobs"));
+        let member = ConnectOptions::persistent(format!("{handling:?}"), V5).receive_maximum(20);
+        let mut client = Client::connect_any(&node, &member, cluster.history()).await;
+        for filter in [topic.clone(), format!("$share/g/{jobs}")] {
+            client.subscribe(&filter, Qos::AtLeastOnce).await;
+        }
+        client.disconnect().await;
+        for value in &values {
+            let value = Sent::new(&topic, value, Qos::AtLeastOnce).retained();
+            writer.send(&value.packet(1, false)).await;
+            writer.expect_puback(1).await;
+        }
+        publish_all(&mut writer, Qos::AtLeastOnce, &jobs, &payloads("j", 0..100)).await;
+
+        let mut client = Client::connect_any(&node, &member, cluster.history()).await;
+        client.send_unsubscribe(&topic).await;
+        let mut missing = BTreeSet::from_iter(values.iter().map(String::as_bytes));
+        while !missing.is_empty() {
+            let what = format!("{} values with {handling:?}", missing.len());
+            let packet = client.expect(&what, |packet| Some(packet.clone())).await;
+            if let Packet::Publish(publish) = packet {
+                missing.remove(&publish.payload[..]);
+                client.puback(publish.packet_id.unwrap().get()).await;
+            } else if matches!(packet, Packet::Unsuback(_)) {
+                let mut options = SubscriptionOptions::new(Qos::AtLeastOnce);
+                options.retain_handling = handling;
+                client.send_subscribe_with(&topic, options, None).await;
+            }
         }
     }
 }

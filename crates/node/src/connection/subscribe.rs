@@ -11,7 +11,7 @@ use codec::{Packet, PacketId, Qos, ReasonCode, RetainHandling, Suback, Subscribe
 use liveness::Change;
 use pending::Pending;
 use raft_store::model::command;
-use raft_store::{Command, Response, group_queue_id};
+use raft_store::{Command, Machine, Response, group_queue_id};
 use session::group::suspended;
 use session::{Input, Subscription};
 
@@ -110,6 +110,11 @@ impl Connection {
             ended: Vec::new(),
         };
         self.subscriptions.pending.insert(tag, pending);
+        // Read after `from`, so that it is above the ID of every message below that position.
+        if let Some(shard) = self.session_store.shard(&self.broker, &self.client) {
+            let next_body_id = shard.with_machine(Machine::next_body_id);
+            self.sender.record_subscribe(next_body_id);
+        }
         match &self.session_store {
             SessionStore::Hosted(_) => {
                 let command = Command::Subscribe(command::Subscribe {

@@ -106,15 +106,6 @@ impl Recent {
         }
     }
 
-    /// Adjusts the positions for a loan, which raises those of the deliveries that it has overtaken.
-    pub(super) fn record_loan(&mut self, loan: u64) {
-        for change in &mut self.started {
-            if loan < change.from {
-                change.from += 1;
-            }
-        }
-    }
-
     /// Returns the recent subscriptions that match an outdated value, oldest first. Returns none if the
     /// value is current, or newer than all of them.
     fn matching(&self, message: &StoredMessage, context: &Context<'_>) -> Vec<&SubscriptionChange> {

@@ -72,9 +72,7 @@ impl Sender {
     /// Adjusts the marks for a loan that may have overtaken the session's queue. Such a loan raises
     /// the position of every queued delivery by one.
     pub(super) fn move_marks(&mut self, loan: u64, context: &Context<'_>) {
-        if let Some(recent) = &mut self.recent {
-            recent.record_loan(loan);
-        }
+        self.has_loans = true;
         if !self.has_marks() {
             return;
         }
@@ -109,6 +107,18 @@ impl Sender {
         // The session may reuse the packet ID of a purged message before the client acknowledges
         // it.
         (self.queue).pop_front_if(|next| has_quota && !in_flight.contains(next.packet_id))
+    }
+
+    /// Records that a SUBSCRIBE has arrived, when the next message in the session's shard gets this ID.
+    #[doc(hidden)]
+    pub fn record_subscribe(&mut self, next_body_id: u64) {
+        self.first_new_body_id = next_body_id;
+    }
+
+    /// Returns whether a delivery may predate a SUBSCRIBE although its position is above that packet's.
+    /// Loans raise the positions of a backlog, but the IDs of its messages stay.
+    fn may_be_raised_backlog(&self, next: &Assigned) -> bool {
+        self.has_loans && next.delivery.body.id() < self.first_new_body_id
     }
 
     /// Returns whether a delivery may be the live copy of a message that a read also finds.
@@ -178,7 +188,7 @@ impl Sender {
                 self.withhold_or_drop(next, topic, context);
             }
             return None;
-        } else if self.may_be_live(&next) {
+        } else if self.may_be_live(&next) && !self.may_be_raised_backlog(&next) {
             self.disposition_of_assigned(&next, &message, context)
         } else {
             Disposition::Send
