@@ -283,3 +283,32 @@ async fn followers_with_stalled_disks_do_not_confirm_their_leader() {
     load.progress(1).await;
     load.finish(&cluster).await;
 }
+
+/// The leader replaces a silent stream after 10 s, and may start the next one with an empty append.
+#[tokio::test]
+async fn a_follower_with_a_stalled_disk_does_not_respond_on_a_new_stream() {
+    let name = "a_follower_with_a_stalled_disk_does_not_respond_on_a_new_stream";
+    let cluster = start(name, Duration::from_secs(1)).await;
+    let load = Load::start(&cluster, "stall").await;
+    balance_leaders(&cluster).await;
+    let follower = cluster.others(cluster.leaders().await[&0])[0];
+    load.progress(1).await;
+    let has_leader = async || {
+        let reported = cluster.reported(follower, "holdfast_raft_has_leader", ("shard", "0"));
+        reported.await == Some(1.0)
+    };
+
+    cluster.shim(follower).hold();
+    wait_until("the follower falls silent", IN_TIME, async || {
+        !has_leader().await
+    })
+    .await;
+    for _ in 0..60 {
+        let_pass(Duration::from_millis(200)).await;
+        assert!(!has_leader().await, "the follower has responded");
+    }
+    cluster.shim(follower).release();
+
+    load.progress(1).await;
+    load.finish(&cluster).await;
+}

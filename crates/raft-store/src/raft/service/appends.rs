@@ -185,6 +185,8 @@ pub(super) async fn serve_appends(
     if let Err(diverged) = check_append(shards.history(), shard.id(), &first, marks) {
         return fail(diverged.into());
     }
+    // Responses keep their order, so the later ones also follow the entries of earlier streams.
+    shard.await_durable_log().await;
     let heard = shard.heard_from_leader();
     let pending = Arc::new(PendingAppends::default());
     pace(&first, &shards).await;

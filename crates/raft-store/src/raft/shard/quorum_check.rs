@@ -76,8 +76,9 @@ impl Shard {
 
     /// Waits until the entries that the log has now are on disk, or the group has stopped.
     ///
-    /// A follower does this before it responds to a heartbeat. Leaders take that response as proof that
-    /// the follower can write, but openraft alone would respond even while the disk is stalled.
+    /// A follower does this before it responds to a heartbeat or on a new stream. Leaders take any
+    /// response as proof that the follower can write, but openraft alone would respond to an append
+    /// without entries even while the disk is stalled.
     pub(crate) async fn await_durable_log(&self) {
         let log = self.replica.log();
         let accepted = log.last_log_id().map(|last| last.index);
