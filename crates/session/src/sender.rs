@@ -37,6 +37,7 @@ mod in_flight;
 mod live;
 mod lookahead;
 mod order;
+mod place;
 mod recent;
 mod replay;
 mod resume;
@@ -57,6 +58,7 @@ pub use facts::{Bounds, Extent, Facts, Withholding};
 use in_flight::InFlight;
 use lookahead::AckRate;
 use order::RetainedOrder;
+pub use place::Place;
 pub use recent::SubscriptionChange;
 use replay::{Disposition, Replay};
 use transmit::PendingDrop;
@@ -122,8 +124,6 @@ pub struct Sender {
     resumed: u64,
     /// Whether the session has assigned a message of a shared subscription.
     has_loans: bool,
-    /// The messages with lower IDs predate the last SUBSCRIBE.
-    first_new_body_id: u64,
     /// The drops that the shard has not recorded yet, oldest first.
     dropped: VecDeque<PendingDrop>,
     ack_delay: AckDelay,

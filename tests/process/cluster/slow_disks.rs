@@ -299,6 +299,8 @@ async fn a_follower_with_a_stalled_disk_does_not_respond_on_a_new_stream() {
     };
 
     cluster.shim(follower).hold();
+    // Until then, the metric may still show a gap from the transfers above.
+    let_pass(Duration::from_secs(3)).await;
     wait_until("the follower falls silent", IN_TIME, async || {
         !has_leader().await
     })

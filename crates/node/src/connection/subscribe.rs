@@ -11,8 +11,9 @@ use codec::{Packet, PacketId, Qos, ReasonCode, RetainHandling, Suback, Subscribe
 use liveness::Change;
 use pending::Pending;
 use raft_store::model::command;
-use raft_store::{Command, Machine, Response, group_queue_id};
+use raft_store::{Command, Response, group_queue_id};
 use session::group::suspended;
+use session::sender::Place;
 use session::{Input, Subscription};
 
 use crate::access::acl::Grant;
@@ -110,11 +111,6 @@ impl Connection {
             ended: Vec::new(),
         };
         self.subscriptions.pending.insert(tag, pending);
-        // Read after `from`, so that it is above the ID of every message below that position.
-        if let Some(shard) = self.session_store.shard(&self.broker, &self.client) {
-            let next_body_id = shard.with_machine(Machine::next_body_id);
-            self.sender.record_subscribe(next_body_id);
-        }
         match &self.session_store {
             SessionStore::Hosted(_) => {
                 let command = Command::Subscribe(command::Subscribe {
@@ -329,14 +325,14 @@ impl Connection {
         (existed, newest)
     }
 
-    /// Records subscriptions that the session's shard has added. The deliveries below the position `from`
+    /// Records subscriptions that the session's shard has added. The deliveries before `from`
     /// predate them.
     fn added_in_shard(
         &mut self,
         tag: u64,
         accepted: &[(TopicFilter, Subscription)],
         existed: &[bool],
-        from: u64,
+        from: Place,
     ) {
         self.change_in_registry(
             accepted.iter().map(|(filter, it)| (filter, Some(it))),

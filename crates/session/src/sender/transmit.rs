@@ -109,18 +109,6 @@ impl Sender {
         (self.queue).pop_front_if(|next| has_quota && !in_flight.contains(next.packet_id))
     }
 
-    /// Records that a SUBSCRIBE has arrived, when the next message in the session's shard gets this ID.
-    #[doc(hidden)]
-    pub fn record_subscribe(&mut self, next_body_id: u64) {
-        self.first_new_body_id = next_body_id;
-    }
-
-    /// Returns whether a delivery may predate a SUBSCRIBE although its position is above that packet's.
-    /// Loans raise the positions of a backlog, but the IDs of its messages stay.
-    fn may_be_raised_backlog(&self, next: &Assigned) -> bool {
-        self.has_loans && next.delivery.body.id() < self.first_new_body_id
-    }
-
     /// Returns whether a delivery may be the live copy of a message that a read also finds.
     fn may_be_live(&self, next: &Assigned) -> bool {
         self.transmission(next.position) == Transmission::First
@@ -188,7 +176,7 @@ impl Sender {
                 self.withhold_or_drop(next, topic, context);
             }
             return None;
-        } else if self.may_be_live(&next) && !self.may_be_raised_backlog(&next) {
+        } else if self.may_be_live(&next) {
             self.disposition_of_assigned(&next, &message, context)
         } else {
             Disposition::Send

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use codec::{Qos, RetainHandling, TopicFilter};
 use raft_store::Machine;
 use session::Subscription;
-use session::sender::{Input, SubscriptionChange};
+use session::sender::{Input, Place, SubscriptionChange};
 
 use super::pending::Pending;
 use crate::connection::Connection;
@@ -40,12 +40,12 @@ impl Connection {
     }
 
     /// Applies the changes that the shard of a hosted session has made to its subscriptions, where `None`
-    /// is a removal. `requested` is the tag of their packet, and the deliveries below `from` predate them.
+    /// is a removal. `requested` is the tag of their packet, and the deliveries before `from` predate them.
     pub(super) fn change_in_registry<'a>(
         &mut self,
         changes: impl Iterator<Item = (&'a TopicFilter, Option<&'a Subscription>)>,
         requested: u64,
-        from: u64,
+        from: Place,
     ) {
         let applied = self.tag();
         let (registry, connection) = (&self.local.registry, self.client.holder.connection);
@@ -85,10 +85,14 @@ impl Connection {
         }
     }
 
-    /// Returns the position of the session's next delivery, as far as this node knows.
-    pub(super) fn queue_end(&self) -> u64 {
+    /// Returns the place of the session's next delivery, as far as this node knows.
+    pub(super) fn queue_end(&self) -> Place {
         let store = &self.session_store;
-        store.extent(&self.broker, &self.client, u64::MAX).end
+        let position = store.extent(&self.broker, &self.client, u64::MAX).end;
+        // Read second, so that it is above the ID of every message below that position.
+        let shard = store.shard(&self.broker, &self.client);
+        let body_id = shard.map_or(0, |shard| shard.with_machine(Machine::next_body_id));
+        Place { position, body_id }
     }
 
     /// Drops the reads with Retain Handling 1 of subscriptions that `existed` [MQTT-3.3.1-10], and tells
@@ -140,10 +144,11 @@ impl Connection {
         if !filters.is_empty() {
             self.inform_sender(Input::Subscribed {
                 read: tag,
-                from,
+                from: from.position,
                 filters,
                 ended,
             });
+            self.sender.set_first_body_id(tag, from.body_id);
         }
         accepted
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use codec::{PacketId, ReasonCode, TopicFilter};
 use session::Subscription;
+use session::sender::Place;
 
 use super::permits::Permits;
 use crate::connection::rate_limit::SubscribeSlot;
@@ -46,7 +47,7 @@ pub(super) enum Pending {
         /// Whether a read of retained messages was announced under the same tag.
         reads_retained: bool,
         /// The end of a hosted session's queue when the SUBSCRIBE arrived.
-        from: u64,
+        from: Place,
         /// The subscriptions that earlier UNSUBSCRIBEs have removed since then.
         ended: Vec<TopicFilter>,
         /// Whether a hosted session already has all of the subscriptions, at the same QoS.
@@ -223,7 +224,7 @@ mod tests {
                 accepted: Vec::new(),
                 bytes: 0,
                 reads_retained: false,
-                from: 0,
+                from: Place::default(),
                 ended: Vec::new(),
                 is_repeated: false,
             };
