@@ -37,7 +37,6 @@ mod in_flight;
 mod live;
 mod lookahead;
 mod order;
-mod place;
 mod recent;
 mod replay;
 mod resume;
@@ -58,7 +57,6 @@ pub use facts::{Bounds, Extent, Facts, Withholding};
 use in_flight::InFlight;
 use lookahead::AckRate;
 use order::RetainedOrder;
-pub use place::Place;
 pub use recent::SubscriptionChange;
 use replay::{Disposition, Replay};
 use transmit::PendingDrop;
@@ -122,8 +120,8 @@ pub struct Sender {
     assigned: u64,
     /// The highest position that an earlier connection may have sent.
     resumed: u64,
-    /// Whether the session has assigned a message of a shared subscription.
-    has_loans: bool,
+    /// How many messages of shared subscriptions the session has assigned.
+    loans: u64,
     /// The drops that the shard has not recorded yet, oldest first.
     dropped: VecDeque<PendingDrop>,
     ack_delay: AckDelay,
@@ -147,6 +145,8 @@ struct Widening {
 #[derive(Debug)]
 struct Assigned {
     position: u64,
+    /// See [`Sender::loans`].
+    rank: u64,
     packet_id: PacketId,
     delivery: Delivery,
 }
@@ -343,6 +343,7 @@ impl Sender {
         }
         self.assigned = position;
         if delivery.share.is_some() {
+            self.loans += 1;
             self.move_marks(position, context);
         }
         if self.is_hosted && !may_wait_ahead(&delivery) {
@@ -351,6 +352,7 @@ impl Sender {
         self.is_loaded = true;
         self.queue.push_back(Assigned {
             position,
+            rank: position.saturating_sub(self.loans),
             packet_id,
             delivery,
         });

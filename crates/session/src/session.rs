@@ -196,6 +196,13 @@ impl Session {
         self.outbound.send_first(now, delivery, out)
     }
 
+    /// Returns the number of loans in flight after a position. O(deliveries in flight after it).
+    #[must_use]
+    #[doc(hidden)]
+    pub fn loans_after(&self, position: u64) -> usize {
+        self.outbound.loans_after(position)
+    }
+
     /// Removes a delivery in flight without an acknowledgement. The owner must then fill the window.
     pub fn purge_in_flight(&mut self, position: u64, out: &mut Vec<Output>) {
         self.outbound.remove(position, out);

@@ -11,7 +11,7 @@ use codec::{
 };
 use session::sender::Acknowledgement::{Puback, Pubcomp, Pubrec};
 use session::sender::{
-    Acknowledgement, Bounds, Extent, Facts, Input, Live, Output, Place, Sender, SubscriptionChange,
+    Acknowledgement, Bounds, Extent, Facts, Input, Live, Output, Sender, SubscriptionChange,
     Withholding,
 };
 use session::{Body, Delivery, Lookahead, Resend, StoredMessage};
@@ -100,7 +100,6 @@ struct Tested {
     last_read: u64,
     /// When changes of subscriptions are requested.
     moment: u64,
-    next_body_id: u64,
 }
 
 fn id(number: u16) -> PacketId {
@@ -192,7 +191,6 @@ impl Tested {
             now: Timestamp::ZERO,
             last_read: u64::MAX,
             moment: 0,
-            next_body_id: 0,
         }
     }
 
@@ -233,10 +231,7 @@ impl Tested {
             filter: TopicFilter::try_from(filter).unwrap(),
             before,
             after,
-            from: Place {
-                position: 10,
-                body_id: self.next_body_id,
-            },
+            from: 10,
             requested: self.moment,
             applied: self.moment + 1,
             versions: [5].into(),
@@ -737,21 +732,17 @@ fn beyond_the_bounds_of_recent_subscriptions_no_value_is_dropped() {
 
 #[test]
 fn a_backlog_that_loans_have_raised_is_not_taken_for_new_deliveries() {
-    // The message of the delivery has the ID 0.
-    for (next_body_id, is_dropped) in [(1, false), (0, true)] {
-        let mut tested = Tested::new(9);
-        tested.next_body_id = next_body_id;
+    let mut tested = Tested::new(9);
+    tested.change("t", None, QOS_1);
+    for position in [7, 8] {
         let mut loan = delivery("job", Qos::AtLeastOnce, None);
         loan.share = Some(TopicFilter::try_from("$share/g/job").unwrap().into());
         tested.apply(Input::Assigned {
-            position: 9,
-            packet_id: id(9),
+            position: position.into(),
+            packet_id: id(position),
             delivery: loan,
         });
-        tested.change("t", None, QOS_1);
-        // A later subscription does not move the start of this one.
-        tested.next_body_id += 1;
-        tested.change("other", None, QOS_1);
-        assert_eq!(tested.drops_value(10, 5), is_dropped);
     }
+    let dropped = [9, 10, 11, 12].map(|position| tested.drops_value(position, 5));
+    assert_eq!(dropped, [false, false, false, true]);
 }

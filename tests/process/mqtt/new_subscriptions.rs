@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use codec::{Packet, ProtocolVersion, Qos, RetainHandling, SubscriptionOptions};
+use codec::{Packet, ProtocolVersion, Publish, Qos, RetainHandling, SubscriptionOptions};
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions};
 
 use crate::harness::exchange::Sent;
@@ -159,5 +159,119 @@ async fn a_group_member_that_subscribes_again_keeps_its_backlog_of_values() {
                 client.send_subscribe_with(&topic, options, None).await;
             }
         }
+    }
+}
+
+/// Connects a persistent member of a group of its own.
+async fn member(cluster: &Cluster, name: &str) -> (Client, ConnectOptions) {
+    let options = ConnectOptions::persistent(name, V5).receive_maximum(20);
+    let mut client = Client::connect_any(&[cluster.mqtt(1)], &options, cluster.history()).await;
+    let group = format!("$share/{name}/jobs");
+    client.subscribe(&group, Qos::AtLeastOnce).await;
+    (client, options)
+}
+
+/// Takes the next message, and acknowledges it.
+async fn take_one(client: &mut Client) -> Publish {
+    loop {
+        let packet = client.expect("a message", |it| Some(it.clone())).await;
+        if let Packet::Publish(publish) = packet {
+            if let Some(id) = publish.packet_id {
+                client.puback(id.get()).await;
+            }
+            return publish;
+        }
+    }
+}
+
+/// The fan-outs reach the new subscriptions with messages that are older than these subscriptions.
+#[tokio::test]
+async fn a_group_member_that_subscribes_during_a_broadcast_does_not_end_on_a_cleared_value() {
+    let name = "a_group_member_that_subscribes_during_a_broadcast_does_not_end_on_a_cleared_value";
+    let options = ClusterOptions {
+        cluster: "entry_work = 256".to_owned(),
+        ..options()
+    };
+    let cluster = Cluster::start(name, options).await;
+    for number in 0..200 {
+        let away = ConnectOptions::persistent(format!("away-{number}"), V5);
+        let mut away = Client::connect_any(&[cluster.mqtt(1)], &away, cluster.history()).await;
+        away.subscribe("s/#", Qos::AtLeastOnce).await;
+        away.disconnect().await;
+    }
+    let mut writer = publisher(&cluster, 2, "writer", V5).await;
+    let mut members = Vec::new();
+    for number in 0..4 {
+        members.push(member(&cluster, &format!("member-{number}")).await.0);
+    }
+    publish_all(&mut writer, Qos::AtLeastOnce, "jobs", &payloads("j", 0..1)).await;
+    for client in &mut members {
+        take_one(client).await;
+    }
+
+    for id in 1..=16 {
+        for (payload, qos) in [("on", Qos::AtLeastOnce), ("", Qos::AtMostOnce)] {
+            let value = Sent::new(&format!("s/{id}"), payload, qos).retained();
+            writer.send(&value.packet(id, false)).await;
+        }
+    }
+    let mut waiting = members.iter_mut();
+    for id in 1..=16 {
+        writer.expect_puback(id).await;
+        if let Some(client) = waiting.next() {
+            client.send_subscribe("s/#", Qos::AtLeastOnce).await;
+        }
+    }
+    let last = Sent::new("s/end", "end", Qos::AtLeastOnce).retained();
+    writer.send(&last.packet(1, false)).await;
+    for client in &mut members {
+        take_until_cleared(client, "s/end").await;
+    }
+}
+
+#[tokio::test]
+async fn a_stored_copy_at_qos_0_follows_the_backlog_of_a_group_member() {
+    let name = "a_stored_copy_at_qos_0_follows_the_backlog_of_a_group_member";
+    let cluster = Cluster::start(name, options()).await;
+    let mut sessions = Vec::new();
+    for number in 0..16 {
+        let (mut client, options) = member(&cluster, &format!("member-{number}")).await;
+        client.subscribe("state", Qos::AtLeastOnce).await;
+        client.disconnect().await;
+        sessions.push(options);
+    }
+    let mut writer = publisher(&cluster, 2, "writer", V5).await;
+    let values = payloads("v", 0..200);
+    for value in &values {
+        let value = Sent::new("state", value, Qos::AtLeastOnce).retained();
+        writer.send(&value.packet(1, false)).await;
+        writer.expect_puback(1).await;
+    }
+    let last = Sent::new("state", "final", Qos::AtMostOnce).retained();
+    writer.send(&last.packet(1, false)).await;
+    publish_all(
+        &mut writer,
+        Qos::AtLeastOnce,
+        "jobs",
+        &payloads("j", 0..300),
+    )
+    .await;
+
+    for (number, options) in sessions.iter().enumerate() {
+        let mut client = Client::connect_any(&[cluster.mqtt(1)], options, cluster.history()).await;
+        let mut received = 0;
+        loop {
+            let publish = take_one(&mut client).await;
+            if publish.payload == "final" {
+                break;
+            }
+            if publish.topic.unwrap().as_str() == "state" {
+                received += 1;
+                if received == 20 + number {
+                    client.send_subscribe("state", Qos::AtLeastOnce).await;
+                }
+            }
+        }
+        assert_eq!(received, values.len(), "member {number}");
     }
 }

@@ -13,7 +13,6 @@ use pending::Pending;
 use raft_store::model::command;
 use raft_store::{Command, Response, group_queue_id};
 use session::group::suspended;
-use session::sender::Place;
 use session::{Input, Subscription};
 
 use crate::access::acl::Grant;
@@ -107,7 +106,7 @@ impl Connection {
             accepted: accepted.clone(),
             bytes: accepted.iter().map(|(it, _)| filter_bytes(it)).sum(),
             reads_retained,
-            from: self.queue_end(),
+            from: self.next_rank(),
             ended: Vec::new(),
         };
         self.subscriptions.pending.insert(tag, pending);
@@ -325,14 +324,14 @@ impl Connection {
         (existed, newest)
     }
 
-    /// Records subscriptions that the session's shard has added. The deliveries before `from`
+    /// Records subscriptions that the session's shard has added. The deliveries below the rank `from`
     /// predate them.
     fn added_in_shard(
         &mut self,
         tag: u64,
         accepted: &[(TopicFilter, Subscription)],
         existed: &[bool],
-        from: Place,
+        from: u64,
     ) {
         self.change_in_registry(
             accepted.iter().map(|(filter, it)| (filter, Some(it))),
@@ -360,7 +359,7 @@ impl Connection {
             (Some(Pending::Replacement { added }), Response::Subscribed { existed }) => {
                 let added = mem::take(added);
                 self.subscriptions.pending.remove(&tag);
-                self.added_in_shard(tag, &added, existed, self.queue_end());
+                self.added_in_shard(tag, &added, existed, self.next_rank());
             }
             (Some(Pending::Unsubscribe { .. }), Response::Unsubscribed { existed }) => {
                 self.on_unsubscribed(tag, existed.clone());

@@ -97,6 +97,13 @@ impl Machine {
         Some(extent)
     }
 
+    /// Returns the number of loans that a session has in flight after the position `sent`.
+    #[must_use]
+    pub fn unsent_loans(&self, client_id: &ClientId, sent: u64) -> usize {
+        self.session(client_id)
+            .map_or(0, |session| session.loans_after(sent))
+    }
+
     /// Returns disconnected sessions whose deadline is at or before `now`: at most `max`, and fewer
     /// if they have many subscriptions to remove.
     #[must_use]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use codec::{Message, Qos, TopicFilter, TopicName};
 use raft_store::model::command::DeliverRetained;
 use raft_store::{Command, Response, RetainedCopy};
-use session::sender::{Input, Place, SubscriptionChange};
+use session::sender::{Input, SubscriptionChange};
 
 use super::{Run, filter};
 use crate::client::number_of;
@@ -159,10 +159,7 @@ impl Run {
             filter: filter(text),
             before: (!is_added).then_some(Qos::ExactlyOnce),
             after: is_added.then_some(Qos::ExactlyOnce),
-            from: Place {
-                position: from,
-                body_id: 0,
-            },
+            from,
             // Every removal takes effect after the SUBSCRIBE has arrived.
             requested: 0,
             applied: 1,

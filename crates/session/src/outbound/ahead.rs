@@ -44,6 +44,17 @@ impl Outbound {
         Some(position)
     }
 
+    /// Counts the unacknowledged deliveries of shared subscriptions in flight after a position.
+    pub(crate) fn loans_after(&self, position: u64) -> usize {
+        let later = self.in_flight.range(position.saturating_add(1)..);
+        later
+            .filter(|(_, it)| match &it.owed {
+                Owed::Puback(delivery) | Owed::Pubrec(delivery) => delivery.share.is_some(),
+                Owed::Pubcomp { .. } => false,
+            })
+            .count()
+    }
+
     fn unused_lookahead(&self, terms: &Terms<'_>) -> Option<Lookahead> {
         let lookahead = terms.backlog.as_ref()?.lookahead();
         let limit = terms.window?.saturating_add(lookahead.messages);

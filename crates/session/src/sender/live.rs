@@ -128,16 +128,16 @@ impl Sender {
         }
     }
 
-    /// Records that a message is sent, at a position if it comes from a shard.
+    /// Records that a message is sent, at a rank if it comes from a shard.
     pub(super) fn record_sent(
         &mut self,
-        position: Option<u64>,
+        rank: Option<u64>,
         delivery: &Delivery,
         message: &StoredMessage,
         context: &mut Context<'_>,
     ) {
         if let Some(replay) = &mut self.replay {
-            replay.record_sent(position, delivery, message, context);
+            replay.record_sent(rank, delivery, message, context);
         }
         if delivery.share.is_none()
             && let Some(version) = message.retained_version

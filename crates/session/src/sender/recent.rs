@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use codec::{Qos, Timestamp, TopicFilter, TopicName};
 
-use super::{Assigned, Context, Place, Sender};
+use super::{Assigned, Context, Sender};
 use crate::delivery::StoredMessage;
 
 /// How long a subscription counts as recent, unless the session has a backlog.
@@ -35,8 +35,8 @@ pub struct SubscriptionChange {
     pub before: Option<Qos>,
     /// Its QoS now, unless it was removed.
     pub after: Option<Qos>,
-    /// The deliveries before this place predate the change.
-    pub from: Place,
+    /// The deliveries below this [rank](Sender::loans) predate the change.
+    pub from: u64,
     /// The moment at which the client requested the change, by any counter of the connection.
     pub requested: u64,
     /// The moment at which the change took effect, by the same counter.
@@ -179,7 +179,7 @@ impl Sender {
             return false;
         };
         oldest.follows(message, context)
-            && next.place().follows(oldest.from, self.has_loans)
+            && oldest.from <= next.rank
             && !recent.has_ended(topic, oldest.requested, context)
             && matching.len() == context.facts.queued_subscriptions_to(topic)
     }

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use codec::{Timestamp, TopicFilter, TopicName};
 
-use super::{Assigned, Bound, Context, Event, Live, Loss, Output, Place, Sender};
+use super::{Assigned, Bound, Context, Event, Live, Loss, Output, Sender};
 use crate::delivery::{Delivery, StoredMessage};
 
 /// How long after a read the live copies of its values are still recognized.
@@ -51,8 +51,8 @@ pub(super) struct Replay {
     stalls_at: Option<Timestamp>,
     /// Whether the output was full at the last `Input::Settle`.
     is_full: bool,
-    /// The place at which each version and shard was sent with RETAIN.
-    copies: BTreeMap<(u64, u16), Place>,
+    /// The rank at which each version and shard was sent with RETAIN.
+    copies: BTreeMap<(u64, u16), u64>,
 }
 
 /// A delivery that waits with its packet ID.
@@ -70,8 +70,8 @@ struct Read {
     id: u64,
     /// Each filter, and whether it has Retain As Published.
     filters: Vec<(TopicFilter, bool)>,
-    /// Deliveries before this place predate the subscriptions.
-    from: Place,
+    /// Deliveries below this [rank](Sender::loans) predate the subscriptions.
+    from: u64,
     /// The newest version that the read covers, by shard; empty until its barriers have completed.
     newest: Vec<u64>,
     phase: Phase,
@@ -229,10 +229,10 @@ impl Replay {
         })
     }
 
-    /// Records that a message is sent, at a position if it has one.
+    /// Records that a message is sent, at a rank if it has one.
     pub(super) fn record_sent(
         &mut self,
-        position: Option<u64>,
+        rank: Option<u64>,
         delivery: &Delivery,
         message: &StoredMessage,
         context: &Context<'_>,
@@ -242,15 +242,12 @@ impl Replay {
             return;
         }
         self.stalls_at = None;
-        if let Some(position) = position
+        if let Some(rank) = rank
             && let Some(version) = message.retained_version
         {
             self.copies.insert(
                 (version, context.facts.shard_of(&message.message.topic)),
-                Place {
-                    position,
-                    body_id: delivery.body.id(),
-                },
+                rank,
             );
             if self.copies.len() > COPIES_MAX {
                 self.copies.pop_first();
@@ -277,10 +274,7 @@ impl Sender {
         reads.push(Read {
             id,
             filters,
-            from: Place {
-                position: from,
-                body_id: 0,
-            },
+            from: from.saturating_sub(self.loans),
             newest,
             phase,
         });
@@ -291,16 +285,6 @@ impl Sender {
             excess = excess.saturating_sub(read.filters.len());
             is_kept
         });
-    }
-
-    /// Completes the `from` of [`Input::Subscribed`](super::Input::Subscribed) with the ID that the
-    /// shard's next message had at that time.
-    #[doc(hidden)]
-    pub fn set_first_body_id(&mut self, read: u64, body_id: u64) {
-        let mut reads = self.replay.iter_mut().flat_map(|it| &mut it.reads);
-        if let Some(read) = reads.rfind(|it| it.id == read) {
-            read.from.body_id = body_id;
-        }
     }
 
     pub(super) fn on_subscriptions_changed(

@@ -69,10 +69,19 @@ impl Sender {
         }
     }
 
+    /// Returns the number of loans among the deliveries that were assigned so far.
+    ///
+    /// The *rank* of a delivery is its position minus the loans before it. A loan raises the positions
+    /// of the queued deliveries, but not their ranks.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn loans(&self) -> u64 {
+        self.loans
+    }
+
     /// Adjusts the marks for a loan that may have overtaken the session's queue. Such a loan raises
     /// the position of every queued delivery by one.
     pub(super) fn move_marks(&mut self, loan: u64, context: &Context<'_>) {
-        self.has_loans = true;
         if !self.has_marks() {
             return;
         }
@@ -132,7 +141,7 @@ impl Sender {
         }
         self.in_flight.sent(&next);
         self.record_sent(
-            may_be_live.then_some(next.position),
+            may_be_live.then_some(next.rank),
             &next.delivery,
             &message,
             context,

@@ -390,6 +390,12 @@ impl Connection {
             // A newer version may have been delivered live in the meantime.
             let topic = &copy.message.topic;
             if !self.retained.is_stale(read, topic, copy.version) {
+                // Loans may have raised the backlog past `after`. The sender adjusts for later ones.
+                let after = if self.sender.loans() > 0 {
+                    page_end
+                } else {
+                    after
+                };
                 // The shard may have dropped some of the earlier copies.
                 self.send_copy(copy, after.min(page_end))?;
             }

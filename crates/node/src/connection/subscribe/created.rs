@@ -7,7 +7,7 @@ use std::sync::Arc;
 use codec::{Qos, RetainHandling, TopicFilter};
 use raft_store::Machine;
 use session::Subscription;
-use session::sender::{Input, Place, SubscriptionChange};
+use session::sender::{Input, SubscriptionChange};
 
 use super::pending::Pending;
 use crate::connection::Connection;
@@ -40,12 +40,13 @@ impl Connection {
     }
 
     /// Applies the changes that the shard of a hosted session has made to its subscriptions, where `None`
-    /// is a removal. `requested` is the tag of their packet, and the deliveries before `from` predate them.
+    /// is a removal. `requested` is the tag of their packet, and the deliveries below the rank `from`
+    /// predate them.
     pub(super) fn change_in_registry<'a>(
         &mut self,
         changes: impl Iterator<Item = (&'a TopicFilter, Option<&'a Subscription>)>,
         requested: u64,
-        from: Place,
+        from: u64,
     ) {
         let applied = self.tag();
         let (registry, connection) = (&self.local.registry, self.client.holder.connection);
@@ -85,14 +86,20 @@ impl Connection {
         }
     }
 
-    /// Returns the place of the session's next delivery, as far as this node knows.
-    pub(super) fn queue_end(&self) -> Place {
-        let store = &self.session_store;
-        let position = store.extent(&self.broker, &self.client, u64::MAX).end;
-        // Read second, so that it is above the ID of every message below that position.
-        let shard = store.shard(&self.broker, &self.client);
-        let body_id = shard.map_or(0, |shard| shard.with_machine(Machine::next_body_id));
-        Place { position, body_id }
+    /// Returns the rank of a hosted session's next delivery: its position without the loans before it.
+    pub(super) fn next_rank(&self) -> u64 {
+        let Some(shard) = self.session_store.shard(&self.broker, &self.client) else {
+            return 0;
+        };
+        let client_id = &self.client.client_id;
+        let rank = shard.with_machine(|machine| {
+            // The sender has yet to learn of these loans.
+            let unseen = machine.unsent_loans(client_id, self.sender.assigned());
+            let loans = self.sender.loans() + u64::try_from(unseen).ok()?;
+            machine.next_position(client_id)?.checked_sub(loans)
+        });
+        // Without a session, no delivery counts as new.
+        rank.unwrap_or(u64::MAX)
     }
 
     /// Drops the reads with Retain Handling 1 of subscriptions that `existed` [MQTT-3.3.1-10], and tells
@@ -144,11 +151,10 @@ impl Connection {
         if !filters.is_empty() {
             self.inform_sender(Input::Subscribed {
                 read: tag,
-                from: from.position,
+                from: from.saturating_add(self.sender.loans()),
                 filters,
                 ended,
             });
-            self.sender.set_first_body_id(tag, from.body_id);
         }
         accepted
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use codec::{PacketId, ReasonCode, TopicFilter};
 use session::Subscription;
-use session::sender::Place;
 
 use super::permits::Permits;
 use crate::connection::rate_limit::SubscribeSlot;
@@ -46,8 +45,8 @@ pub(super) enum Pending {
         bytes: usize,
         /// Whether a read of retained messages was announced under the same tag.
         reads_retained: bool,
-        /// The end of a hosted session's queue when the SUBSCRIBE arrived.
-        from: Place,
+        /// The rank of a hosted session's next delivery when the SUBSCRIBE arrived.
+        from: u64,
         /// The subscriptions that earlier UNSUBSCRIBEs have removed since then.
         ended: Vec<TopicFilter>,
         /// Whether a hosted session already has all of the subscriptions, at the same QoS.
@@ -224,7 +223,7 @@ mod tests {
                 accepted: Vec::new(),
                 bytes: 0,
                 reads_retained: false,
-                from: Place::default(),
+                from: 0,
                 ended: Vec::new(),
                 is_repeated: false,
             };

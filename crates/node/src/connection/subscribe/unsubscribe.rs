@@ -115,11 +115,7 @@ impl Connection {
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             let removed = result.iter().filter(|existed| **existed).count();
             hosted.subscriptions = hosted.subscriptions.saturating_sub(removed);
-            self.change_in_registry(
-                filters.iter().map(|filter| (filter, None)),
-                tag,
-                sender::Place::default(),
-            );
+            self.change_in_registry(filters.iter().map(|filter| (filter, None)), tag, 0);
         }
         let ended = filters.iter().zip(&result).filter(|(_, existed)| **existed);
         self.subscriptions.record_ended(ended.map(|(it, _)| it));

@@ -1,10 +1,10 @@
 //! Decides whether a message is sent, waits for a read of retained messages, or is dropped because
 //! the read covers it.
 
-use super::{Disposition, Read};
+use super::Disposition;
 use crate::delivery::StoredMessage;
 use crate::sender::order::key;
-use crate::sender::{Assigned, Context, Loss, Place, Sender};
+use crate::sender::{Assigned, Context, Loss, Sender};
 
 impl Sender {
     /// Returns the disposition of a message from the live plane. The read skips only the versions
@@ -54,8 +54,7 @@ impl Sender {
         let Some(replay) = &self.replay else {
             return Disposition::Send;
         };
-        let is_after = |place: Place, read: &Read| place.follows(read.from, self.has_loans);
-        let mut reads = replay.reads.iter().filter(|it| is_after(next.place(), it));
+        let mut reads = replay.reads.iter().filter(|it| it.from <= next.rank);
         let Some(found) = reads.find_map(|it| it.matching(message, context)) else {
             return Disposition::Send;
         };
@@ -64,8 +63,7 @@ impl Sender {
         let copy = message
             .retained_version
             .map(|version| (version, context.facts.shard_of(topic)));
-        let sent_at = copy.and_then(|copy| replay.copies.get(&copy));
-        let is_sent = sent_at.is_some_and(|place| is_after(*place, found.read));
+        let is_sent = copy.and_then(|copy| replay.copies.get(&copy)) >= Some(&found.read.from);
         // With Retain As Published, live copies have RETAIN too.
         let was_found = || !is_sent && self.order.as_ref().is_some_and(|it| it.was_found(message));
         let is_stored_copy = may_be_stored_copy && (!found.keeps_retain || was_found());
