@@ -295,19 +295,19 @@ async fn a_follower_with_a_stalled_disk_does_not_respond_on_a_new_stream() {
     load.progress(1).await;
     let has_leader = async || {
         let reported = cluster.reported(follower, "holdfast_raft_has_leader", ("shard", "0"));
-        reported.await == Some(1.0)
+        reported.await
     };
 
     cluster.shim(follower).hold();
     // Until then, the metric may still show a gap from the transfers above.
     let_pass(Duration::from_secs(3)).await;
     wait_until("the follower falls silent", IN_TIME, async || {
-        !has_leader().await
+        has_leader().await == Some(0.0)
     })
     .await;
     for _ in 0..60 {
         let_pass(Duration::from_millis(200)).await;
-        assert!(!has_leader().await, "the follower has responded");
+        assert_ne!(has_leader().await, Some(1.0), "the follower has responded");
     }
     cluster.shim(follower).release();
 
