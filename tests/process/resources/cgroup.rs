@@ -5,6 +5,7 @@ mod bursts;
 mod clients;
 mod connecting;
 mod groups;
+mod large_messages;
 mod stalling;
 
 use std::net::SocketAddr;

@@ -18,6 +18,7 @@ use crate::storage::type_config::{Entry, LogId, Vote};
 
 mod identity;
 mod opening;
+mod separators;
 
 const VOTE: u8 = 1;
 const PURGED: u8 = 2;
@@ -169,8 +170,7 @@ impl LogDb {
         Ok(entries)
     }
 
-    /// Reads one entry. Unlike a lookup, an iterator would load a block from each of the many level-0 files,
-    /// and a block is as large as its largest entry.
+    /// Reads one entry. Unlike a lookup, an iterator would load a block from each of the many level-0 files.
     pub(crate) fn entry(&self, shard: ShardId, index: u64) -> Result<Option<Entry>, StoreError> {
         let value = self.db.get(log_key(shard, ENTRY, index));
         let value = value.map_err(|source| self.read_error(shard, source))?;
@@ -293,6 +293,10 @@ impl LogBatch {
     }
 
     pub(crate) fn put_entry(&mut self, shard: ShardId, index: u64, bytes: &[u8]) {
+        // Adding the separators after the entry would make the batch grow, and copy the entry.
+        if bytes.len() >= separators::LARGE_ENTRY_BYTES {
+            separators::add_around(&mut self.0, shard, index);
+        }
         self.0.put(log_key(shard, ENTRY, index), bytes);
     }
 
@@ -335,6 +339,8 @@ mod tests {
     use crate::storage::type_config::LeaderId;
 
     const SHARD: ShardId = ShardId(0);
+    /// The number of level-0 files in [`log_of_files`].
+    const FILES: u64 = 12;
 
     fn entry(index: u64, bytes: usize) -> Entry {
         let batch = Batch {
@@ -391,37 +397,88 @@ mod tests {
         assert!(left < 200_000, "{left} bytes of a million");
     }
 
-    #[test]
-    fn reading_an_entry_does_not_load_the_large_entries_of_other_files() {
-        const FILES: u64 = 12;
-        const ENTRY_BYTES: usize = 100_000;
-        let directory = tempfile::tempdir().unwrap();
+    /// Opens a log of three shards whose level-0 files each have one entry of every shard.
+    fn log_of_files(directory: &Path, entry_bytes: usize) -> LogDb {
         let owner = Owner {
             cluster: "test".to_owned(),
             node: NodeId(1),
             shards: 3,
         };
         let budget = StorageSizes::new(1 << 20);
-        let (log, _state) = crate::storage::db::open(directory.path(), budget, &owner).unwrap();
-        for index in 0..FILES {
+        let (log, _state) = crate::storage::db::open(directory, budget, &owner).unwrap();
+        for index in 1..=FILES {
             let mut batch = LogBatch::default();
             for shard in (0..owner.shards).map(ShardId) {
-                batch.put_entry(shard, index, &encode_entry(&entry(index, ENTRY_BYTES)));
+                batch.put_entry(shard, index, &encode_entry(&entry(index, entry_bytes)));
             }
             log.write_synced(batch).unwrap();
             log.db.flush().unwrap();
         }
+        log
+    }
 
+    /// Returns the result of `read`, and the size of the blocks that it loads from disk.
+    fn with_loaded_bytes<R>(read: impl FnOnce() -> R) -> (R, usize) {
         set_perf_stats(PerfStatsLevel::EnableCount);
         let mut counters = PerfContext::default();
         counters.reset();
-        let entries = log.entries(ShardId(1), 0, FILES, 1).unwrap();
-        assert_eq!(entries, [entry(0, ENTRY_BYTES)]);
-        let read_bytes = usize::try_from(counters.metric(PerfMetric::BlockReadByte)).unwrap();
-        assert!(
-            (ENTRY_BYTES..3 * ENTRY_BYTES).contains(&read_bytes),
-            "{read_bytes} bytes"
-        );
+        let result = read();
+        let bytes = counters.metric(PerfMetric::BlockReadByte);
+        (result, bytes.try_into().unwrap())
+    }
+
+    #[test]
+    fn reading_an_entry_does_not_load_the_entries_of_other_files() {
+        const ENTRY_BYTES: usize = 100_000;
+        let directory = tempfile::tempdir().unwrap();
+        let log = log_of_files(directory.path(), ENTRY_BYTES);
+
+        let (entries, bytes) = with_loaded_bytes(|| log.entries(ShardId(1), 1, FILES, 1).unwrap());
+        assert_eq!(entries, [entry(1, ENTRY_BYTES)]);
+        assert!((ENTRY_BYTES..3 * ENTRY_BYTES).contains(&bytes), "{bytes}");
+    }
+
+    #[test]
+    fn finding_the_ends_of_a_log_does_not_load_the_large_entries_of_other_files() {
+        const ENTRY_BYTES: usize = separators::LARGE_ENTRY_BYTES;
+        let directory = tempfile::tempdir().unwrap();
+        let log = log_of_files(directory.path(), ENTRY_BYTES);
+
+        for shard in (0..3).map(ShardId) {
+            let (first, bytes) = with_loaded_bytes(|| log.first_entry(shard, 0).unwrap());
+            assert!(first == Some(entry(1, ENTRY_BYTES)));
+            assert!(bytes < 2 * ENTRY_BYTES, "{bytes} for the first entry");
+            let (last, bytes) = with_loaded_bytes(|| log.last_entry(shard).unwrap());
+            assert!(last == Some(entry(FILES, ENTRY_BYTES)));
+            assert!(bytes < 2 * ENTRY_BYTES, "{bytes} for the last entry");
+        }
+    }
+
+    #[test]
+    fn separators_hide_no_entry_and_keep_the_keys_in_the_manifest_short() {
+        const ENTRY_BYTES: usize = separators::LARGE_ENTRY_BYTES;
+        let directory = tempfile::tempdir().unwrap();
+        let log = log_of_files(directory.path(), ENTRY_BYTES);
+        for file in log.db.live_files().unwrap() {
+            for key in [file.start_key, file.end_key] {
+                assert!(key.unwrap().len() < 100);
+            }
+        }
+
+        let mut batch = LogBatch::default();
+        batch.purge(SHARD, &entry(3, 0).log_id);
+        batch.truncate(SHARD, 9);
+        log.write_synced(batch).unwrap();
+        let remaining = Vec::from_iter((4..9).map(|index| entry(index, ENTRY_BYTES)));
+        let assert_remaining = || {
+            assert!(log.entries(SHARD, 4, FILES, usize::MAX).unwrap() == remaining);
+            assert!(log.first_entry(SHARD, 0).unwrap().as_ref() == remaining.first());
+            assert!(log.last_entry(SHARD).unwrap().as_ref() == remaining.last());
+        };
+        assert_remaining();
+        log.reclaim(SHARD, 3);
+        log.drop_purged_files(SHARD, 3).unwrap();
+        assert_remaining();
     }
 
     /// A file that is closed only after it was recycled loses its new writes.
