@@ -246,6 +246,33 @@ async fn a_node_that_was_away_longer_than_the_log_serves_from_its_own_state_agai
     load.finish(&cluster).await;
 }
 
+/// The size of the snapshots that these nodes have read for sending.
+async fn sent_bytes(cluster: &Cluster, nodes: &[NodeId]) -> f64 {
+    let (name, label) = ("holdfast_raft_snapshot_bytes_total", ("direction", "sent"));
+    let mut bytes = 0.0;
+    for node in nodes {
+        bytes += cluster.metric(*node, name, label).await;
+    }
+    bytes
+}
+
+#[tokio::test]
+async fn no_snapshot_is_read_for_a_node_that_is_down() {
+    let name = "no_snapshot_is_read_for_a_node_that_is_down";
+    let mut cluster = Cluster::start(name, short_logs(100)).await;
+    let others = cluster.others(3);
+    cluster.kill(3);
+    let load = Load::start(&cluster, "down").await;
+    logs_are_cut_off(&cluster, 3).await;
+    load.progress(20).await;
+    assert_eq!(sent_bytes(&cluster, &others).await, 0.0);
+
+    cluster.restart(3);
+    cluster.wait_node_ready(3).await;
+    assert!(sent_bytes(&cluster, &others).await > 0.0);
+    load.finish(&cluster).await;
+}
+
 /// How long a node sleeps without being out of service for good: its connections stay.
 const NAP: Duration = Duration::from_millis(1_800);
 const NAPS_MAX: usize = 8;

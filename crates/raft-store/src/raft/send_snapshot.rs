@@ -4,14 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::{Stream, stream};
 use openraft::StorageError;
 use openraft::errors::StreamingError;
 use openraft::raft::SnapshotResponse;
 use openraft::type_config::TypeConfigExt;
-use tokio::sync::mpsc;
 
-use crate::proto::holdfast::raft::v1 as wire;
 use crate::replica::Replica;
 use crate::replica::snapshot::count_event;
 use crate::replica::snapshot::outgoing::{Outgoing, read_live};
@@ -51,7 +48,7 @@ pub(crate) async fn send_snapshot(
     } = read_live(replica, vote);
     // Otherwise the reading thread and the retained log would be held for as long as the transport
     // blocks.
-    let (parts, _cancel_guard) = cancel_on_drop(Box::pin(part_stream(parts)));
+    let (parts, cancel_guard) = cancel_on_drop(parts);
     let call = client.install_snapshot(peer.request(parts));
     tokio::pin!(call);
     let mut sent = None;
@@ -64,21 +61,24 @@ pub(crate) async fn send_snapshot(
             STALL_TIMEOUT
         };
         tokio::select! {
-            response = &mut call => break response,
+            response = &mut call => break response.map_err(|status| peer.failed(&status)),
             result = &mut read, if !read_all => {
                 read_all = true;
                 sent = read_result(result)?;
             }
             () = tokio::time::sleep(limit) => {
                 if read_all || parts_queued.load(Ordering::Relaxed) == before {
-                    return Err(peer.unreachable("the snapshot transfer timed out").into());
+                    break Err(peer.unreachable("the snapshot transfer timed out"));
                 }
             }
         }
     };
-    let response = response
-        .map_err(|status| peer.failed(&status))?
-        .into_inner();
+    // The next attempt follows immediately, and the memory of its scan must not add to that of this one.
+    drop(cancel_guard);
+    if !read_all {
+        sent = read_result(read.await)?;
+    }
+    let response = response?.into_inner();
     let vote = vote_from_wire(response.vote).map_err(|error| peer.malformed(&error))?;
     peer.record_response();
     count_event("sent");
@@ -101,13 +101,4 @@ fn read_result(
     tracing::error!(reason, "failed to read the state tables for a snapshot");
     let source = TypeConfig::err_from_string(reason);
     Err(StorageError::read_snapshot(None, source).into())
-}
-
-fn part_stream(
-    parts: mpsc::Receiver<wire::SnapshotPart>,
-) -> impl Stream<Item = wire::SnapshotPart> + Send + 'static {
-    stream::unfold(parts, |mut parts| async move {
-        let part = parts.recv().await?;
-        Some((part, parts))
-    })
 }

@@ -250,7 +250,7 @@ pub(crate) mod tests {
         let mut outgoing = read_live(from, vote);
         let mut reception = None;
         let received = loop {
-            match outgoing.parts.recv().await.unwrap().part.unwrap() {
+            match outgoing.parts.next().await.unwrap().part.unwrap() {
                 Part::Head(head) => {
                     let head = head_from_wire(head).unwrap();
                     reception = Some(Reception::begin(to, head).unwrap());

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use futures::stream::{self, BoxStream, StreamExt};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_blocking};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -43,7 +44,7 @@ pub(crate) enum RowForm {
 /// A snapshot that is being sent.
 pub(crate) struct Outgoing {
     /// The parts to send, in order. Ends early if the reading thread failed.
-    pub(crate) parts: mpsc::Receiver<wire::SnapshotPart>,
+    pub(crate) parts: BoxStream<'static, wire::SnapshotPart>,
     /// The reading thread's result: the snapshot's last entry, or `None` if not all parts were
     /// consumed.
     pub(crate) read: JoinHandle<Result<Option<LogId>, StoreError>>,
@@ -52,8 +53,13 @@ pub(crate) struct Outgoing {
 }
 
 /// Starts a thread that reads the live tables of a replica, on behalf of the leader of `vote`.
+///
+/// The thread reads nothing until the first part is requested, which the transport does only once it has a
+/// connection. A scan loads a block of every table file, and a leader retries many times per second for
+/// as long as its follower is unreachable.
 pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
-    let (sender, parts) = mpsc::channel(CHUNKS_WAITING);
+    let (sender, receiver) = mpsc::channel(CHUNKS_WAITING);
+    let (request, requested) = oneshot::channel();
     let parts_queued = Arc::new(AtomicU64::new(0));
     let handed = Arc::clone(&parts_queued);
     let send = move |part| {
@@ -70,6 +76,9 @@ pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
         }
     };
     let read = spawn_blocking(move || {
+        if requested.blocking_recv().is_err() {
+            return Ok(None);
+        }
         let (db, shard) = (replica.db(), replica.shard());
         let disk_bytes = db.slot_bytes(shard, replica.live_slot());
         let view = db.view();
@@ -85,10 +94,26 @@ pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
         })
     });
     Outgoing {
-        parts,
+        parts: part_stream(receiver, request),
         read,
         parts_queued,
     }
+}
+
+/// Returns a stream of the parts in `receiver`, which notifies `request` when it is first polled.
+fn part_stream(
+    mut receiver: mpsc::Receiver<wire::SnapshotPart>,
+    request: oneshot::Sender<()>,
+) -> BoxStream<'static, wire::SnapshotPart> {
+    let mut request = Some(request);
+    let parts = stream::poll_fn(move |context| {
+        if let Some(request) = request.take() {
+            // If the reading thread has ended, the stream ends too.
+            request.send(()).ok();
+        }
+        receiver.poll_recv(context)
+    });
+    parts.boxed()
 }
 
 /// Splits the live tables of a shard into parts and passes them to `send`, until it breaks. Returns
