@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
-use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use openraft::{EntryPayload, OptionalSend};
 use tokio::task::spawn_blocking;
 
 use crate::replica::Replica;
@@ -30,7 +30,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some(item) = entries.next().await {
-            let (entry, responder) = item?;
+            let (mut entry, responder) = item?;
+            // The log gives openraft such an entry without its batches (`LogStore::entries_stream`).
+            if matches!(entry.payload, EntryPayload::Normal(_)) {
+                entry = self.0.log().committed_entry(entry.log_id)?;
+            }
             let answers = if self.0.may_be_slow(&entry) {
                 let replica = Arc::clone(&self.0);
                 let apply = self
@@ -98,7 +102,7 @@ pub(crate) mod tests {
     use openraft::testing::log::{StoreBuilder, Suite};
     use openraft::type_config::TypeConfigExt;
     use openraft::vote::RaftLeaderId;
-    use openraft::{EntryPayload, RaftLogReader, StorageError};
+    use openraft::{RaftLogReader, StorageError};
     use tempfile::TempDir;
 
     use super::*;
@@ -114,7 +118,9 @@ pub(crate) mod tests {
     };
     use crate::replica::snapshot::outgoing::read_live;
     use crate::storage::db::{self, Owner, StateDb, StorageSizes};
-    use crate::storage::entry::{AppliedState, EncodedBatch, Proposal, Slot, encode_entry};
+    use crate::storage::entry::{
+        AppliedState, EncodedBatch, Proposal, Slot, encode_entry, entry_memory_bytes,
+    };
     use crate::storage::error::StoreError;
     use crate::storage::log_store::LogStore;
     use crate::storage::log_writer::{LogWriter, LogWriterThread};
@@ -327,6 +333,54 @@ pub(crate) mod tests {
         }
         let transfer = Cases::transfer_snapshot(&SuiteBuilder::Logging);
         transfer.await.unwrap();
+    }
+
+    /// Returns an entry with one command of this size, which has no effect.
+    fn entry_of_size(index: u64, bytes: usize) -> Entry {
+        let batch = Batch {
+            proposer: ProposerId::Idempotent,
+            sequence: 0,
+            leader_time: Timestamp::ZERO,
+            commands: vec![vec![0; bytes].into()],
+        };
+        let proposal = Proposal::new(Timestamp::ZERO, vec![EncodedBatch::new(batch)]);
+        Entry {
+            payload: EntryPayload::Normal(proposal),
+            ..blank(index)
+        }
+    }
+
+    /// openraft collects the whole stream before it applies the first entry.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backlog_waits_without_its_batches_and_is_applied_with_them() {
+        const ENTRIES: u64 = 40;
+        const ENTRY_BYTES: usize = 500_000;
+        let directory = tempfile::tempdir().unwrap();
+        let mut storage = open(directory.path());
+        for index in 0..ENTRIES {
+            append(&mut storage.log, entry_of_size(index, ENTRY_BYTES)).await;
+        }
+
+        let stream = storage.log.entries_stream(0..ENTRIES).await;
+        let backlog: Vec<Entry> = stream.map(Result::unwrap).collect().await;
+        let backlog_bytes: usize = backlog.iter().map(entry_memory_bytes).sum();
+        assert!(backlog_bytes < ENTRY_BYTES, "{backlog_bytes} bytes");
+
+        let mut machine = StateMachine(Arc::new(load(&storage).unwrap()));
+        let items = backlog.into_iter().map(|entry| Ok((entry, None)));
+        machine.apply(stream::iter(items)).await.unwrap();
+        let applied_bytes = machine.0.applied_bytes();
+        assert!(applied_bytes >= ENTRIES * u64::try_from(ENTRY_BYTES).unwrap());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_entry_that_the_log_lacks_is_not_applied_as_an_empty_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open(directory.path());
+        let mut machine = StateMachine(Arc::new(load(&storage).unwrap()));
+        let items = [Ok((entry_of_size(0, 0), None))];
+        machine.apply(stream::iter(items)).await.unwrap_err();
+        assert_eq!(machine.0.applied_state().0, None);
     }
 
     #[tokio::test(flavor = "multi_thread")]

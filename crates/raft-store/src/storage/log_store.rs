@@ -16,15 +16,16 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use codec::Timestamp;
 use futures::{Stream, StreamExt, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use openraft::{LogState, OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::model::ids::ShardId;
 use crate::storage::db::{LogBatch, LogDb};
-use crate::storage::entry::{encode_entry_with_committed, entry_memory_bytes};
+use crate::storage::entry::{Proposal, encode_entry_with_committed, entry_memory_bytes};
 use crate::storage::error::StoreError;
 use crate::storage::log_writer::{Change, LogWriter, Progress, Write};
 use crate::storage::retention::LogLength;
@@ -36,7 +37,7 @@ mod tail;
 pub(crate) use ends::Ends;
 use tail::{Plan, Tail};
 
-/// Maximum bytes of entries in one replication message, and in one step of a replay.
+/// Maximum bytes of entries in one replication message, and in one step of a longer read.
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// One shard's log. Clones share it; openraft uses one for writing and others for reading.
@@ -219,6 +220,23 @@ impl LogStore {
         Ok(purged == Some(log_id) || found == Some(log_id))
     }
 
+    /// Reads a committed entry that has not been applied yet, and therefore cannot have been purged.
+    ///
+    /// # Errors
+    /// The log cannot be read, or lacks the entry.
+    pub(crate) fn committed_entry(&self, log_id: LogId) -> Result<Entry, StoreError> {
+        let index = log_id.index;
+        let found = self.read(index, index.saturating_add(1), usize::MAX)?.pop();
+        match found {
+            Some(entry) if entry.log_id == log_id => Ok(entry),
+            Some(_) | None => Err(StoreError::LostEntry {
+                path: self.0.db.path().to_owned(),
+                shard: self.0.shard,
+                index,
+            }),
+        }
+    }
+
     /// Empties the log, as if it had been purged up to `log_id`. Durable on return.
     ///
     /// # Errors
@@ -288,6 +306,13 @@ impl LogStore {
     }
 }
 
+fn without_batches(mut entry: Entry) -> Entry {
+    if let EntryPayload::Normal(proposal) = &mut entry.payload {
+        *proposal = Proposal::new(Timestamp::ZERO, Vec::new());
+    }
+    entry
+}
+
 fn begins_with(entries: &[Entry], index: u64) -> bool {
     let first = entries.first();
     first.is_some_and(|entry| entry.log_id.index == index)
@@ -334,7 +359,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.tail().vote)
     }
 
-    /// Reads in steps, so that replaying a long log uses bounded memory.
+    /// Returns the committed entries that openraft will apply, **without their batches**. openraft keeps a
+    /// whole backlog of those entries in memory, so the state machine reads each one again with
+    /// [`LogStore::committed_entry`] when its turn has come.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -348,7 +375,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
             };
             let next = step.last()?.log_id.index + 1;
             let state = (next < end).then_some((log, next));
-            Some((step.into_iter().map(Ok).collect(), state))
+            let step = Vec::from_iter(step.into_iter().map(without_batches).map(Ok));
+            if state.is_some() {
+                // openraft polls this stream to its end, which must not keep the worker from other tasks.
+                tokio::task::yield_now().await;
+            }
+            Some((step, state))
         });
         steps.flat_map(stream::iter)
     }
