@@ -11,7 +11,7 @@ use openraft::base::BoxStream;
 use tokio::sync::Semaphore;
 use tonic::{Status, Streaming};
 
-use super::{Append, AppendOutcome, Network, RECONNECT_DELAY, append_result};
+use super::{Append, AppendOutcome, Network, append_result};
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::transport::cancellation::{CancelGuard, cancel_on_drop};
@@ -34,7 +34,7 @@ impl Network {
     {
         let opened = self.open_append_stream(input).await;
         self.was_refused = opened.is_err();
-        pause_after_failure(opened).await
+        opened
     }
 
     pub(super) async fn open_append_stream<S>(
@@ -161,18 +161,8 @@ fn incoming<S: Send + 'static>(
             Next::Overdue => Err(peer.unreachable("timed out waiting for an append response")),
             Next::Failed(status) => Err(peer.failed(&status)),
         };
-        drop(stream);
-        Some((pause_after_failure(failed).await, None))
+        Some((failed, None))
     })
-}
-
-/// Delays a failed result. openraft opens the next stream immediately after a failure: its backoff
-/// applies to requests taken from the input, and a stream that fails to open takes none.
-async fn pause_after_failure<T>(result: Result<T, RpcError>) -> Result<T, RpcError> {
-    if result.is_err() {
-        tokio::time::sleep(RECONNECT_DELAY).await;
-    }
-    result
 }
 
 enum Next {
