@@ -47,8 +47,8 @@ pub enum MembershipChange {
 }
 
 impl Members {
-    /// Returns whether a replica is in every voter set, so that it votes whether or not a change in
-    /// progress completes.
+    /// Returns whether a replica is in every voter set, so that it votes on both sides of a joint
+    /// configuration.
     #[must_use]
     pub fn votes(&self, replica: ReplicaId) -> bool {
         !self.voters.is_empty() && self.voters.iter().all(|set| set.contains(&replica))

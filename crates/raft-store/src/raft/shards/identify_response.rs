@@ -60,8 +60,8 @@ impl Shards {
         zero.is_some_and(|zero| zero.has_leader_confirmed(2 * self.config.election_timeout.1))
     }
 
-    /// Returns the sets of nodes in which a shard needs a majority; there are two while its voters
-    /// change.
+    /// Returns the sets of nodes in which a shard needs a majority; there can be several while its
+    /// voters change.
     #[must_use]
     pub fn voter_sets(&self, shard: ShardId) -> Vec<BTreeSet<NodeId>> {
         let voters = self.shard(shard).map(|shard| shard.membership().voters);
