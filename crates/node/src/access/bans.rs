@@ -18,6 +18,7 @@ use std::path::Path;
 use ipnet::IpNet;
 
 use crate::access::credentials::{CredentialsFile, LineError};
+use crate::base::network::parse_as_written;
 use crate::base::text_file;
 use crate::error::CredentialsError;
 
@@ -127,9 +128,7 @@ pub(crate) fn pattern_warning(name: &str) -> Option<String> {
 }
 
 fn network(text: &str) -> Result<IpNet, LineError> {
-    let one = |address: IpAddr| IpNet::from(address);
-    let network = text.parse().ok().or_else(|| text.parse().ok().map(one));
-    network.ok_or(LineError::BanNetwork)
+    parse_as_written(text).ok_or(LineError::BanNetwork)
 }
 
 #[cfg(test)]
@@ -146,7 +145,7 @@ mod tests {
     #[test]
     fn clients_users_and_networks_are_found() {
         let bans =
-            bans("# x\nclient:a:b \nuser:mallory\nnet:10.1.0.0/16\nnet:2001:db8::1\n").unwrap();
+            bans("# x\nclient:a:b \nuser:mallory\nnet:010.001.0.0/16\nnet:2001:db8::1\n").unwrap();
         assert_eq!(bans.len(), 4);
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         let elsewhere = address("192.0.2.1");
