@@ -12,6 +12,9 @@ use ring::hmac;
 use serde_json::{Value, json};
 use testkit::ports::Port;
 use testkit::{Cluster, wait_until};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::time::timeout;
 
 use super::{
     IN_TIME, V5, publish, wait_for_alert, wait_for_error, wait_for_status, wait_until_written,
@@ -88,7 +91,7 @@ impl Webhook {
         let router = axum::Router::new()
             .fallback(respond)
             .with_state(Arc::clone(&log));
-        let listener = tokio::net::TcpListener::bind(port.address()).await.unwrap();
+        let listener = TcpListener::bind(port.address()).await.unwrap();
         tokio::spawn(async { axum::serve(listener, router).await });
         Self { port, log }
     }
@@ -336,4 +339,50 @@ async fn batches_shrink_to_a_failing_message_which_an_operator_skips() {
         let refused = command(&cluster, 1, &format!("sinks skip {sink}")).await;
         assert!(refused.error.contains(error), "{}", refused.error);
     }
+}
+
+#[tokio::test]
+async fn a_header_need_not_be_ascii() {
+    let (webhook, files) = (Webhook::start(&[]).await, Files::new());
+    files.write("site", "Zürich\n");
+    let keys = format!("header_files = [\"Site {}\"]", files.path("site").display());
+    let options = with_sink(1, &webhook.sink(&keys));
+    let cluster = Cluster::start("a_header_need_not_be_ascii", options).await;
+    publish(&cluster, &payloads("n", 0..1)).await;
+    wait_until_written(&cluster).await;
+    let sent = &webhook.requests()[0].headers["site"];
+    assert_eq!(sent.as_bytes(), "Zürich".as_bytes());
+}
+
+/// Responds to one request on a new connection with these bytes.
+async fn respond_once(listener: &TcpListener, response: &str) {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let mut request = Vec::new();
+    // The body is a JSON object.
+    while !request.ends_with(b"}") {
+        assert!(stream.read_buf(&mut request).await.unwrap() > 0);
+    }
+    stream.write_all(response.as_bytes()).await.unwrap();
+}
+
+/// Some proxies and embedded servers send these headers, although HTTP does not allow them.
+#[tokio::test]
+async fn the_status_decides_despite_an_unusual_transfer_encoding() {
+    let name = "the_status_decides_despite_an_unusual_transfer_encoding";
+    let webhook = Webhook {
+        port: Port::reserve(),
+        log: Arc::default(),
+    };
+    let listener = TcpListener::bind(webhook.port.address()).await.unwrap();
+    let cluster = Cluster::start(name, with_sink(1, &webhook.sink(""))).await;
+    publish(&cluster, &payloads("n", 0..2)).await;
+    for ending in [
+        "Transfer-Encoding: identity\r\nContent-Length: 0\r\n\r\n",
+        "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+    ] {
+        let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n{ending}");
+        let responded = timeout(IN_TIME, respond_once(&listener, &response));
+        responded.await.unwrap();
+    }
+    wait_until_written(&cluster).await;
 }

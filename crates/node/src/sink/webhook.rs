@@ -48,7 +48,9 @@ impl<'a> Webhook<'a> {
         };
         let mut headers = HeaderMap::new();
         for (name, path) in &keys.header_files {
-            let value = HeaderValue::try_from(read_secret("header_files", path)?.trim());
+            // Unlike a string, bytes need not be ASCII.
+            let value =
+                HeaderValue::from_bytes(read_secret("header_files", path)?.trim().as_bytes());
             let mut value = value.map_err(|invalid| SinkError::File {
                 key: "header_files",
                 path: path.clone(),

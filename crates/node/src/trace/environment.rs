@@ -181,7 +181,8 @@ fn headers(variable: &Variable) -> Result<HeaderMap, EnvironmentError> {
 
 fn header(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
     let name = HeaderName::from_bytes(name.as_bytes()).ok()?;
-    let mut value = HeaderValue::from_str(value).ok()?;
+    // Unlike a string, bytes need not be ASCII.
+    let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
     value.set_sensitive(true);
     let reserved = [
         CONTENT_ENCODING,
@@ -231,10 +232,11 @@ mod tests {
 
     #[test]
     fn headers_are_trimmed_and_decoded() {
-        let list = " Authorization = Basic%20YQ== ,b=%2C,";
+        let list = " Authorization = Basic%20YQ== ,b=%2C,c=Z%C3%BCrich,";
         let headers = read(&[(HEADERS, list)]).unwrap().headers;
         assert_eq!(headers["authorization"], "Basic YQ==");
         assert_eq!(headers["b"], ",");
+        assert_eq!(headers["c"].as_bytes(), "Zürich".as_bytes());
         assert!(!format!("{headers:?}").contains("YQ"));
     }
 
