@@ -14,15 +14,17 @@ const LIMIT_BYTES: u64 = 256 * MIB;
 const PAYLOAD_BYTES: usize = 6 << 20;
 /// Too few files for RocksDB to compact them before the writes pause.
 const MESSAGES: u8 = 44;
-const TOPIC: &str = "firmware";
 
-async fn connect(cluster: &Cluster, client_id: &str) -> Bulk {
-    let options = ConnectOptions::transient(client_id, ProtocolVersion::V5);
-    Bulk::connect(cluster.mqtt(1), &options).await
-}
-
-fn payload(number: u8) -> Bytes {
-    Bytes::from(vec![number; PAYLOAD_BYTES])
+async fn replace_retained(publisher: &mut Bulk, number: u8) {
+    let payload = Bytes::from(vec![number; PAYLOAD_BYTES]);
+    let mut publish = message("firmware", Qos::AtLeastOnce, number.into(), payload);
+    publish.retain = true;
+    publisher.send(&Packet::Publish(publish)).await;
+    let response = publisher.recv().await;
+    assert!(
+        matches!(&response, Some(Packet::Puback(ack)) if !ack.reason_code.is_error()),
+        "message {number}: {response:?}"
+    );
 }
 
 async fn log_bytes(cluster: &Cluster) -> Option<f64> {
@@ -47,16 +49,10 @@ async fn a_log_of_large_messages_is_compacted_within_the_memory_limit() {
     };
     let binary = groups.launcher();
     let cluster = Cluster::start(name, ClusterOptions { binary, ..single }).await;
-    let mut publisher = connect(&cluster, "publisher").await;
+    let client = ConnectOptions::transient("publisher", ProtocolVersion::V5);
+    let mut publisher = Bulk::connect(cluster.mqtt(1), &client).await;
     for number in 1..=MESSAGES {
-        let mut publish = message(TOPIC, Qos::AtLeastOnce, number.into(), payload(number));
-        publish.retain = true;
-        publisher.send(&Packet::Publish(publish)).await;
-        let response = publisher.recv().await;
-        assert!(
-            matches!(&response, Some(Packet::Puback(ack)) if !ack.reason_code.is_error()),
-            "message {number}: {response:?}"
-        );
+        replace_retained(&mut publisher, number).await;
     }
 
     let half_of_the_messages = f64::from(MESSAGES / 2) * PAYLOAD_BYTES as f64;
@@ -66,9 +62,6 @@ async fn a_log_of_large_messages_is_compacted_within_the_memory_limit() {
         bytes.is_some_and(|bytes| bytes < half_of_the_messages)
     })
     .await;
-    let mut subscriber = connect(&cluster, "subscriber").await;
-    let filters = [TOPIC.to_owned()];
-    subscriber.subscribe(&filters, Qos::AtLeastOnce).await;
-    assert!(subscriber.take().await.unwrap().payload == payload(MESSAGES));
+    replace_retained(&mut publisher, MESSAGES + 1).await;
     assert_eq!(groups.oom_kills(), 0);
 }

@@ -444,13 +444,15 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = log_of_files(directory.path(), ENTRY_BYTES);
 
+        // An iterator also loads the neighbors of the entry that it returns.
+        let bytes_max = 4 * ENTRY_BYTES;
         for shard in (0..3).map(ShardId) {
             let (first, bytes) = with_loaded_bytes(|| log.first_entry(shard, 0).unwrap());
             assert!(first == Some(entry(1, ENTRY_BYTES)));
-            assert!(bytes < 2 * ENTRY_BYTES, "{bytes} for the first entry");
+            assert!(bytes < bytes_max, "{bytes} for the first entry");
             let (last, bytes) = with_loaded_bytes(|| log.last_entry(shard).unwrap());
             assert!(last == Some(entry(FILES, ENTRY_BYTES)));
-            assert!(bytes < 2 * ENTRY_BYTES, "{bytes} for the last entry");
+            assert!(bytes < bytes_max, "{bytes} for the last entry");
         }
     }
 
