@@ -4,7 +4,6 @@
 //! | File | Purpose |
 //! |---|---|
 //! | `apply.rs` | Applying an entry |
-//! | `blocking.rs` | Waiting without stalling the async runtime |
 //! | `clock.rs` | Shard time on this node |
 //! | `comparison.rs` | Hashes of the tables, for comparing replicas |
 //! | `consistent_view.rs` | A point-in-time view of all shards, for a backup |
@@ -42,6 +41,7 @@ use crate::machine::{Applied, Machine, ReadError};
 use crate::model::ids::ShardId;
 use crate::replica::clock::ShardClock;
 use crate::replica::clock::kept::KeptClock;
+use crate::storage::blocking;
 use crate::storage::db::StateDb;
 use crate::storage::entry::{AppliedState, Slot};
 use crate::storage::error::StoreError;
@@ -52,7 +52,6 @@ use crate::storage::retention::Sending;
 use crate::storage::type_config::{LogId, StoredMembership};
 
 mod apply;
-mod blocking;
 pub mod clock;
 mod comparison;
 pub(crate) mod consistent_view;

@@ -2,6 +2,7 @@
 //!
 //! | File | Purpose |
 //! |---|---|
+//! | `blocking.rs` | Waiting for a lock or the disk without stalling the async runtime |
 //! | `config_error.rs` | Errors in the configuration of the store |
 //! | `db.rs` | The log and state databases: options, key layout, reads and writes |
 //! | `directory_sync.rs` | Durable creation and renaming of directory entries |
@@ -16,6 +17,7 @@
 //! | `type_config.rs` | Type declarations for openraft |
 //! | `wal.rs` | Detection of write-ahead log corruption at startup |
 
+pub(crate) mod blocking;
 pub mod config_error;
 pub mod db;
 pub mod directory_sync;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::blocking::blocking;
 use crate::machine::{ReadError, StateError, Tables, VisitRow};
 use crate::model::encoding::KeyRange;
 use crate::model::ids::ShardId;
+use crate::storage::blocking::blocking;
 use crate::storage::db::StateDb;
 use crate::storage::entry::Slot;
 use crate::storage::error::StoreError;

@@ -24,6 +24,7 @@ use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::model::ids::ShardId;
+use crate::storage::blocking::blocking;
 use crate::storage::db::{LogBatch, LogDb};
 use crate::storage::entry::{Proposal, encode_entry_with_committed, entry_memory_bytes};
 use crate::storage::error::StoreError;
@@ -274,10 +275,8 @@ impl LogStore {
                     end,
                 } => (start, disk_end, end),
             };
-            let mut entries = self
-                .0
-                .db
-                .entries(self.0.shard, start, disk_end, bytes_max)?;
+            let ShardLog { db, shard, .. } = &*self.0;
+            let mut entries = blocking(|| db.entries(*shard, start, disk_end, bytes_max))?;
             let (first, truncations_now) = {
                 let tail = self.tail();
                 (tail.first, tail.truncations)
@@ -376,10 +375,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
             let next = step.last()?.log_id.index + 1;
             let state = (next < end).then_some((log, next));
             let step = Vec::from_iter(step.into_iter().map(without_batches).map(Ok));
-            if state.is_some() {
-                // openraft polls this stream to its end, which must not keep the worker from other tasks.
-                tokio::task::yield_now().await;
-            }
             Some((step, state))
         });
         steps.flat_map(stream::iter)

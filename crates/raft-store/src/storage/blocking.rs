@@ -11,7 +11,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 const BRIEF_WAIT: Duration = Duration::from_micros(500);
 
 /// Runs `wait`. On a worker thread, its other tasks move to another thread meanwhile.
-pub(super) fn blocking<R>(wait: impl FnOnce() -> R) -> R {
+pub(crate) fn blocking<R>(wait: impl FnOnce() -> R) -> R {
     let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     if matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
         tokio::task::block_in_place(wait)
@@ -21,7 +21,7 @@ pub(super) fn blocking<R>(wait: impl FnOnce() -> R) -> R {
 }
 
 /// Locks a mutex that another thread may hold for a long time.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     let guard = mutex.try_lock_for(BRIEF_WAIT);
     guard.unwrap_or_else(|| blocking(|| mutex.lock()))
 }
