@@ -9,6 +9,7 @@ mod charges;
 mod exempt_input;
 mod fan_out;
 mod in_flight;
+mod large_messages;
 mod limits;
 mod long_client_ids;
 mod long_filters;

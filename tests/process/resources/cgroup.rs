@@ -5,7 +5,6 @@ mod bursts;
 mod clients;
 mod connecting;
 mod groups;
-mod large_messages;
 mod stalling;
 
 use std::net::SocketAddr;
