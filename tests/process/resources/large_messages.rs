@@ -28,8 +28,8 @@ async fn replace_retained(publisher: &mut Bulk, number: u8) {
 }
 
 #[tokio::test]
-async fn compacting_a_log_of_large_messages_takes_less_memory_than_writing_them() {
-    let name = "compacting_a_log_of_large_messages_takes_less_memory_than_writing_them";
+async fn compacting_a_log_does_not_load_its_large_messages_together() {
+    let name = "compacting_a_log_does_not_load_its_large_messages_together";
     let small = ClusterOptions {
         nodes: 1,
         limits: "memory_high = \"410MiB\"\n[mqtt]\nmax_packet_size = \"8MiB\"",
@@ -42,17 +42,20 @@ async fn compacting_a_log_of_large_messages_takes_less_memory_than_writing_them(
     for number in 1..=MESSAGES {
         replace_retained(&mut publisher, number).await;
     }
-    let peak_of_writing = cluster.peak_resident_bytes(1);
+    let half_of_the_messages = u64::from(MESSAGES / 2) * PAYLOAD_BYTES as u64;
+    wait_until("the memory of the writes is freed", IN_TIME, async || {
+        cluster.resident_bytes(1) < half_of_the_messages / 2
+    })
+    .await;
+    // Resets the peak of the resident memory.
+    std::fs::write(format!("/proc/{}/clear_refs", cluster.process_id(1)), "5").unwrap();
 
-    let half_of_the_messages = f64::from(MESSAGES / 2) * PAYLOAD_BYTES as f64;
     wait_until("the log is compacted", IN_TIME, async || {
         let (metric, label) = ("holdfast_storage_size_bytes", ("kind", "log"));
         let bytes = cluster.reported(1, metric, label).await;
-        bytes.is_some_and(|bytes| bytes < half_of_the_messages)
+        bytes.is_some_and(|bytes| bytes < half_of_the_messages as f64)
     })
     .await;
-    // The last messages may still have been on their way to the tables.
-    let peak_max = peak_of_writing + peak_of_writing / 3;
     let peak = cluster.peak_resident_bytes(1);
-    assert!(peak < peak_max, "{peak} bytes, after {peak_of_writing}");
+    assert!(peak < half_of_the_messages, "{peak} bytes");
 }
