@@ -54,6 +54,28 @@ fn act(world: &mut World, (kind, worker, how): (u8, usize, usize)) {
     }
 }
 
+#[test]
+fn a_job_whose_drop_a_recovery_has_forgotten_is_lent_and_dropped_again() {
+    const WORKER_IN_SHARD_1: usize = 3;
+    let mut world = World::new(40);
+    world.declare_as_before(0);
+    world.start(0);
+    world.connect(WORKER_IN_SHARD_1, false, 1);
+    world.run_leaders();
+    world.publish(Qos::ExactlyOnce, false);
+    for drops in 1..=2 {
+        world.run_leaders();
+        world.connect(WORKER_IN_SHARD_1, true, 1);
+        assert_eq!(world.dropped.len(), drops);
+        if drops == 1 {
+            world.recover();
+            world.connect(WORKER_IN_SHARD_1, false, 1);
+        }
+    }
+    world.drain();
+    world.check_fates();
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 

@@ -59,6 +59,8 @@ pub(super) struct World {
     own: BTreeSet<usize>,
     pub(super) finished: BTreeSet<usize>,
     pub(super) dropped: Vec<DropCause>,
+    /// The number of drops before the last recovery that discarded reports.
+    drops_before_recovery: usize,
     /// The worker, session and position to which each QoS 2 job was sent.
     recipients: BTreeMap<usize, (usize, u64, u64)>,
     /// The shard to which publishers send until shard 0 starts.
@@ -72,6 +74,10 @@ fn job_of(message: &Message) -> usize {
         .unwrap()
         .parse()
         .unwrap()
+}
+
+fn may_drop((qos, expires): &(Qos, bool)) -> bool {
+    *qos == Qos::ExactlyOnce || *expires
 }
 
 fn job_in(body: &Body) -> usize {
@@ -94,6 +100,7 @@ impl World {
             own: BTreeSet::new(),
             finished: BTreeSet::new(),
             dropped: Vec::new(),
+            drops_before_recovery: 0,
             recipients: BTreeMap::new(),
             declared_in: 0,
             incarnation: Incarnation(1),
@@ -752,6 +759,11 @@ impl World {
     pub(super) fn recover(&mut self) {
         self.lose_connections();
         self.recipients.clear();
+        // Shard 0 lends a job again if the report of its drop is lost, so that job can be dropped again.
+        if self.machine(1).reports_after(0).next().is_some() {
+            self.check_drop_count();
+            self.drops_before_recovery = self.dropped.len();
+        }
         let lanes = [
             (OTHER, self.machine(1).lane(SHARD)),
             (SHARD, self.machine(0).lane(OTHER)),
@@ -815,9 +827,13 @@ impl World {
         }
     }
 
+    fn check_drop_count(&self) {
+        let droppable = self.jobs.iter().filter(|it| may_drop(it)).count();
+        assert!(self.dropped.len() - self.drops_before_recovery <= droppable);
+    }
+
     pub(super) fn check_fates(&self) {
         let missing = Vec::from_iter((0..self.jobs.len()).filter(|it| !self.finished.contains(it)));
-        let may_drop = |(qos, expires): &(Qos, bool)| *qos == Qos::ExactlyOnce || *expires;
         assert!(
             missing.iter().all(|it| may_drop(&self.jobs[*it])),
             "{missing:?} {:?}",
@@ -828,7 +844,7 @@ impl World {
             "{missing:?} {:?}",
             self.dropped
         );
-        assert!(self.dropped.len() <= self.jobs.iter().filter(|it| may_drop(it)).count());
+        self.check_drop_count();
         assert!(
             self.dropped
                 .iter()
