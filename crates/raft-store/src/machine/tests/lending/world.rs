@@ -59,8 +59,10 @@ pub(super) struct World {
     own: BTreeSet<usize>,
     pub(super) finished: BTreeSet<usize>,
     pub(super) dropped: Vec<DropCause>,
-    /// The number of drops before the last recovery that discarded reports.
-    drops_before_recovery: usize,
+    /// The drops in shard 1 since the last recovery. Shard 0 learns of them from reports.
+    drops_in_shard_1: usize,
+    /// The drops whose reports a recovery may have discarded.
+    forgotten_drops: usize,
     /// The worker, session and position to which each QoS 2 job was sent.
     recipients: BTreeMap<usize, (usize, u64, u64)>,
     /// The shard to which publishers send until shard 0 starts.
@@ -100,7 +102,8 @@ impl World {
             own: BTreeSet::new(),
             finished: BTreeSet::new(),
             dropped: Vec::new(),
-            drops_before_recovery: 0,
+            drops_in_shard_1: 0,
+            forgotten_drops: 0,
             recipients: BTreeMap::new(),
             declared_in: 0,
             incarnation: Incarnation(1),
@@ -140,7 +143,11 @@ impl World {
             self.workers[worker].connection = Some((*epoch, connect.holder));
             self.workers[worker].sessions += u64::from(!session_present);
         }
+        let drops_before = self.dropped.len();
         effects.into_iter().for_each(|effect| self.observe(effect));
+        if shard == 1 {
+            self.drops_in_shard_1 += self.dropped.len() - drops_before;
+        }
         response
     }
 
@@ -761,9 +768,9 @@ impl World {
         self.recipients.clear();
         // Shard 0 lends a job again if the report of its drop is lost, so that job can be dropped again.
         if self.machine(1).reports_after(0).next().is_some() {
-            self.check_drop_count();
-            self.drops_before_recovery = self.dropped.len();
+            self.forgotten_drops += self.drops_in_shard_1;
         }
+        self.drops_in_shard_1 = 0;
         let lanes = [
             (OTHER, self.machine(1).lane(SHARD)),
             (SHARD, self.machine(0).lane(OTHER)),
@@ -827,11 +834,6 @@ impl World {
         }
     }
 
-    fn check_drop_count(&self) {
-        let droppable = self.jobs.iter().filter(|it| may_drop(it)).count();
-        assert!(self.dropped.len() - self.drops_before_recovery <= droppable);
-    }
-
     pub(super) fn check_fates(&self) {
         let missing = Vec::from_iter((0..self.jobs.len()).filter(|it| !self.finished.contains(it)));
         assert!(
@@ -844,7 +846,8 @@ impl World {
             "{missing:?} {:?}",
             self.dropped
         );
-        self.check_drop_count();
+        let droppable = self.jobs.iter().filter(|it| may_drop(it)).count();
+        assert!(self.dropped.len() <= droppable + self.forgotten_drops);
         assert!(
             self.dropped
                 .iter()
