@@ -55,7 +55,7 @@ pub(crate) struct Outgoing {
 /// Starts a thread that reads the live tables of a replica, on behalf of the leader of `vote`.
 ///
 /// The thread reads nothing until the first part is requested, which the transport does only once it has a
-/// connection. A scan loads a block of every table file, and a leader retries many times per second for
+/// connection. A scan loads a block of every level-0 file, and a leader retries many times per second for
 /// as long as its follower is unreachable.
 pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
     let (sender, receiver) = mpsc::channel(CHUNKS_WAITING);
