@@ -354,8 +354,8 @@ async fn a_header_need_not_be_ascii() {
     assert_eq!(sent.as_bytes(), "Zürich".as_bytes());
 }
 
-/// Responds to one request on a new connection with these bytes.
-async fn respond_once(listener: &TcpListener, response: &str) {
+/// Responds to one request on a new connection with these bytes, and returns the open connection.
+async fn respond_once(listener: &TcpListener, response: &str) -> tokio::net::TcpStream {
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut request = Vec::new();
     // The body is a JSON object.
@@ -363,6 +363,7 @@ async fn respond_once(listener: &TcpListener, response: &str) {
         assert!(stream.read_buf(&mut request).await.unwrap() > 0);
     }
     stream.write_all(response.as_bytes()).await.unwrap();
+    stream
 }
 
 /// Some proxies and embedded servers send these headers, although HTTP does not allow them.
@@ -376,13 +377,15 @@ async fn the_status_decides_despite_an_unusual_transfer_encoding() {
     let listener = TcpListener::bind(webhook.port.address()).await.unwrap();
     let cluster = Cluster::start(name, with_sink(1, &webhook.sink(""))).await;
     publish(&cluster, &payloads("n", 0..2)).await;
+    // The connections stay open, so only the headers tell where a response ends.
+    let mut connections = Vec::new();
     for ending in [
         "Transfer-Encoding: identity\r\nContent-Length: 0\r\n\r\n",
         "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
     ] {
         let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n{ending}");
         let responded = timeout(IN_TIME, respond_once(&listener, &response));
-        responded.await.unwrap();
+        connections.push(responded.await.unwrap());
     }
     wait_until_written(&cluster).await;
 }

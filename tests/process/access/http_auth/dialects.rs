@@ -130,3 +130,31 @@ topics = ["of/%u"]
     setup.expect(&responses).await;
     setup.expect_logged("vhost_path").await;
 }
+
+#[tokio::test]
+async fn only_a_complete_response_admits_whatever_its_transfer_encoding() {
+    let name = "only_a_complete_response_admits_whatever_its_transfer_encoding";
+    let setup = Setup::start(name, "").await;
+    let (json, identity) = (
+        "content-type: application/json",
+        "transfer-encoding: identity",
+    );
+    let allow = r#"{"result":"allow"}"#;
+    setup.service.respond_with(200, &[json, identity], allow);
+    assert_eq!(setup.connack("complete").await, ADMITTED);
+
+    let framings = [
+        ("1.1", "content-length: 18"),
+        ("1.1", "transfer-encoding: chunked"),
+        ("1.1", "transfer-encoding: chunked, identity"),
+        ("1.1", "transfer-encoding: identity"),
+        ("1.1", "transfer-encoding: identity\r\ncontent-length: 18"),
+        ("1.0", "transfer-encoding: chunked"),
+    ];
+    for (number, (version, framing)) in framings.into_iter().enumerate() {
+        let head = format!("HTTP/{version} 200 OK\r\n{json}\r\n{framing}");
+        setup.service.fail_after(&head);
+        let code = setup.connack(&format!("cut{number}")).await;
+        assert_eq!(code, UNAVAILABLE, "{head}");
+    }
+}

@@ -8,6 +8,8 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
+const CLOSE: &str = "connection: close";
+
 /// A web service. It responds with status 200 and no body until a test sets another response.
 #[derive(Clone, Default)]
 pub(crate) struct Service {
@@ -59,6 +61,11 @@ impl Service {
         *self.response.lock().unwrap() = Some(response);
     }
 
+    /// Makes the service send only this start of a response, and then close the connection.
+    pub(crate) fn fail_after(&self, head: &str) {
+        *self.response.lock().unwrap() = Some(format!("{head}\r\n{CLOSE}\r\n\r\n"));
+    }
+
     pub(crate) fn request_count(&self) -> usize {
         self.requests.lock().unwrap().len()
     }
@@ -67,7 +74,7 @@ impl Service {
         self.requests.lock().unwrap().last().unwrap().clone()
     }
 
-    /// Serves one request after the other, until the client closes the connection.
+    /// Serves one request after the other, until the client or a response closes the connection.
     async fn serve(&self, stream: TcpStream) -> Option<()> {
         let mut stream = BufReader::new(stream);
         loop {
@@ -77,6 +84,9 @@ impl Service {
             let empty = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
             let response = response.as_deref().unwrap_or(empty);
             stream.write_all(response.as_bytes()).await.ok()?;
+            if response.contains(CLOSE) {
+                return None;
+            }
         }
     }
 }

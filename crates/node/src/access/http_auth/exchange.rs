@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use codec::{Connect, Utf8};
-use http::HeaderMap;
+use http::{HeaderMap, Version};
 use serde::Serialize;
 use ureq::Agent;
 
@@ -40,6 +40,7 @@ pub(super) struct Request {
 
 /// A complete response, with any status.
 pub(super) struct Response {
+    pub(super) version: Version,
     pub(super) status: u16,
     pub(super) headers: HeaderMap,
     pub(super) body: Vec<u8>,
@@ -124,6 +125,7 @@ impl Request {
         let (head, mut body) = response?.into_parts();
         let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
         Ok(Response {
+            version: head.version,
             status: head.status.as_u16(),
             headers: head.headers,
             body,
@@ -166,11 +168,18 @@ impl Response {
     /// Returns whether the service announced a body, and closed the connection instead of sending one. The
     /// HTTP client detects that only if the response has a length or chunks.
     pub(super) fn is_interrupted(&self) -> bool {
-        let is_framed =
-            self.header("content-length").is_some() || self.header("transfer-encoding").is_some();
+        let is_framed = self.header("content-length").is_some() || self.is_chunked();
         // Without a content type, this is the complete response of a service that uses only the status.
         let announces_body = self.headers.contains_key("content-type");
         self.status != 204 && !is_framed && announces_body && self.body.trim_ascii().is_empty()
+    }
+
+    /// Returns whether the body was sent in chunks, which HTTP/1.0 does not have.
+    fn is_chunked(&self) -> bool {
+        let lines = self.headers.get_all("transfer-encoding").iter();
+        let mut codings = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
+        self.version != Version::HTTP_10
+            && codings.any(|coding| coding.trim().eq_ignore_ascii_case("chunked"))
     }
 
     /// Returns the body without surrounding whitespace.
