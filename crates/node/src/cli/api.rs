@@ -377,7 +377,11 @@ pub(super) fn query(parameters: &[(&str, Option<String>)]) -> String {
 fn read_token(path: &Path) -> Result<String, CliError> {
     let text = text_file::read(path).map_err(|error| CliError::read(path, error))?;
     let path = path.to_owned();
-    Ok(first_token(&text).ok_or(UsageError::NoToken { path })?)
+    match first_token(&text) {
+        Some(token) if token.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(token),
+        Some(_) => Err(UsageError::InvalidToken { path }.into()),
+        None => Err(UsageError::NoToken { path }.into()),
+    }
 }
 
 /// Returns the first token of a token file that is not a digest.
@@ -407,6 +411,15 @@ mod tests {
         let file = "# ours\n\nviewer $sha256$00 grafana\nadmin secret root\n";
         assert_eq!(first_token(file).as_deref(), Some("secret"));
         assert_eq!(first_token("# nothing\n"), None);
+    }
+
+    #[test]
+    fn a_token_that_no_header_can_carry_is_reported_with_its_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "admin zürich\n").unwrap();
+        let message = read_token(file.path()).unwrap_err().to_string();
+        let expected = format!("invalid token in {}", file.path().display());
+        assert!(message.contains(&expected), "{message}");
     }
 
     #[test]

@@ -116,6 +116,8 @@ pub(crate) enum UsageError {
         .path.display()
     )]
     NoToken { path: PathBuf },
+    #[error("invalid token in {}: expected printable ASCII characters", .path.display())]
+    InvalidToken { path: PathBuf },
     #[error("{} already exists: remove it, or specify another file", .path.display())]
     ConfigExists { path: PathBuf },
     #[error("--filter is empty: to select all clients, use --filter 'client=*'")]
