@@ -375,9 +375,10 @@ async fn the_status_decides_despite_an_unusual_transfer_encoding() {
         log: Arc::default(),
     };
     let listener = TcpListener::bind(webhook.port.address()).await.unwrap();
-    let cluster = Cluster::start(name, with_sink(1, &webhook.sink(""))).await;
+    // The connections stay open and no request times out, so only the headers can end a response.
+    let sink = webhook.sink("timeout = \"5m\"");
+    let cluster = Cluster::start(name, with_sink(1, &sink)).await;
     publish(&cluster, &payloads("n", 0..2)).await;
-    // The connections stay open, so only the headers tell where a response ends.
     let mut connections = Vec::new();
     for ending in [
         "Transfer-Encoding: identity\r\nContent-Length: 0\r\n\r\n",
