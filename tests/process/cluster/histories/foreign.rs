@@ -186,6 +186,14 @@ impl Case {
             Order::MajorityFirst => {
                 start(cluster, &majority);
                 monitor.wait_acknowledged(&majority).await;
+                if self.origin == Origin::MajorityWithoutId {
+                    // Upgraded nodes store their new ID one after the other. A foreign node that
+                    // starts in between sees no majority of one history, so it first replays and
+                    // purges its own log, as in the other start orders.
+                    for node in &majority {
+                        cluster.wait_logged(*node, "stored the cluster ID").await;
+                    }
+                }
                 start(cluster, &foreign);
             }
             Order::ForeignFirst if self.origin.is_single_voter() => {
