@@ -153,8 +153,22 @@ async fn only_a_complete_response_admits_whatever_its_transfer_encoding() {
     ];
     for (number, (version, framing)) in framings.into_iter().enumerate() {
         let head = format!("HTTP/{version} 200 OK\r\n{json}\r\n{framing}");
-        setup.service.fail_after(&head);
+        setup.service.fail_after(&head, "");
         let code = setup.connack(&format!("cut{number}")).await;
         assert_eq!(code, UNAVAILABLE, "{head}");
+    }
+
+    let text = "HTTP/1.1 200 OK\r\ncontent-type: text/plain";
+    let untyped = "HTTP/1.0 200 OK\r\ntransfer-encoding: chunked";
+    let starts = [
+        (text, " "),
+        (text, "\u{b}"),
+        (text, "\u{a0}"),
+        (untyped, ""),
+    ];
+    for (number, (head, start)) in starts.into_iter().enumerate() {
+        setup.service.fail_after(head, start);
+        let code = setup.connack(&format!("blank{number}")).await;
+        assert_eq!(code, UNAVAILABLE, "{head}, {start:?}");
     }
 }

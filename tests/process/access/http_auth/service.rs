@@ -61,9 +61,9 @@ impl Service {
         *self.response.lock().unwrap() = Some(response);
     }
 
-    /// Makes the service send only this start of a response, and then close the connection.
-    pub(crate) fn fail_after(&self, head: &str) {
-        *self.response.lock().unwrap() = Some(format!("{head}\r\n{CLOSE}\r\n\r\n"));
+    /// Makes the service send only a head and the start of a body, and then close the connection.
+    pub(crate) fn fail_after(&self, head: &str, start_of_body: &str) {
+        *self.response.lock().unwrap() = Some(format!("{head}\r\n{CLOSE}\r\n\r\n{start_of_body}"));
     }
 
     pub(crate) fn request_count(&self) -> usize {

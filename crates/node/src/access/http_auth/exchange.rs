@@ -168,18 +168,20 @@ impl Response {
     /// Returns whether the service announced a body, and closed the connection instead of sending one. The
     /// HTTP client detects that only if the response has a length or chunks.
     pub(super) fn is_interrupted(&self) -> bool {
-        let is_framed = self.header("content-length").is_some() || self.is_chunked();
-        // Without a content type, this is the complete response of a service that uses only the status.
-        let announces_body = self.headers.contains_key("content-type");
-        self.status != 204 && !is_framed && announces_body && self.body.trim_ascii().is_empty()
+        // HTTP/1.0 has no chunks.
+        let is_chunked = self.announces_chunks() && self.version != Version::HTTP_10;
+        let is_framed = self.header("content-length").is_some() || is_chunked;
+        // Otherwise, this is the complete response of a service that uses only the status.
+        let announces_body = self.headers.contains_key("content-type") || self.announces_chunks();
+        let is_empty = self.text().is_ok_and(str::is_empty);
+        self.status != 204 && !is_framed && announces_body && is_empty
     }
 
-    /// Returns whether the body was sent in chunks, which HTTP/1.0 does not have.
-    fn is_chunked(&self) -> bool {
+    /// Returns whether the headers name the chunked encoding.
+    fn announces_chunks(&self) -> bool {
         let lines = self.headers.get_all("transfer-encoding").iter();
         let mut codings = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
-        self.version != Version::HTTP_10
-            && codings.any(|coding| coding.trim().eq_ignore_ascii_case("chunked"))
+        codings.any(|coding| coding.trim().eq_ignore_ascii_case("chunked"))
     }
 
     /// Returns the body without surrounding whitespace.
