@@ -106,6 +106,21 @@ async fn aliases_count_toward_the_limit_but_only_stalled_clients_are_closed() {
 }
 
 #[tokio::test]
+async fn idle_clients_with_large_aliases_are_closed_only_when_memory_is_short() {
+    let name = "idle_clients_with_large_aliases_are_closed_only_when_memory_is_short";
+    let mut cluster = Cluster::start(name, single()).await;
+    let definition = wire::encode(&defining(1, 60_000, Qos::AtMostOnce), VERSION);
+    let mut holders = Vec::new();
+    for number in 0..100 {
+        let mut holder = connect(&cluster, &format!("holder-{number}")).await;
+        assert!(holder.write(&definition).await);
+        holders.push(holder);
+    }
+    assert_closed_only_in_a_shortage(&mut cluster).await;
+    assert!(closed(&cluster).await < 50.0);
+}
+
+#[tokio::test]
 async fn large_aliases_cannot_grow_while_memory_is_short() {
     let name = "large_aliases_cannot_grow_while_memory_is_short";
     let mut cluster = Cluster::start(name, single()).await;

@@ -222,6 +222,7 @@ impl Connection {
     fn report_stalls(&mut self, has_queue: bool) {
         let stalls = &mut self.stalls;
         stalls.update_input(self.wire.input_bytes(), self.now);
+        stalls.update_aliases(self.wire.alias_bytes, self.now);
         stalls.queue.update(has_queue, self.now);
         stalls.output.update(!self.wire.output.is_empty(), self.now);
         let progress = &self.mailbox.progress;

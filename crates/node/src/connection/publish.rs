@@ -14,6 +14,7 @@ use crate::connection::pending::{PendingPublish, in_flight_bytes};
 use crate::connection::route_choice::Route;
 use crate::connection::routing::Accepted;
 use crate::connection::session_store::SessionStore;
+use crate::connection::stalls::ALIAS_BYTES_PRESSURE_MAX;
 use crate::delivery::incarnation::Destination;
 use crate::delivery::newest::Key;
 use crate::delivery::outbox_targets;
@@ -26,10 +27,6 @@ use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::{count, rates};
 use crate::resources::overload::is_stored;
 use crate::trace;
-
-/// Under memory pressure, a client's Topic Aliases may grow only up to this size. The default number of
-/// aliases fits, unless their topics are unusually long.
-const ALIAS_BYTES_PRESSURE_MAX: usize = 16 * 1024;
 
 impl Connection {
     /// Forwards a PUBLISH to every shard and node that may have a subscriber, and to one member of

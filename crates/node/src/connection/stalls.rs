@@ -7,6 +7,10 @@ use codec::Timestamp;
 
 use crate::delivery::budget::EXEMPT_STEP;
 
+/// Under memory pressure, a client's Topic Aliases may grow only up to this size, and larger ones count as
+/// stalled input. The default number of aliases fits, unless their topics are unusually long.
+pub(super) const ALIAS_BYTES_PRESSURE_MAX: usize = 16 * 1024;
+
 /// One wait that holds memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stall {
@@ -36,6 +40,8 @@ pub(super) struct ConnectionStalls {
     pub(super) input: Stall,
     /// The size of the unprocessed input, in whole [`EXEMPT_STEP`]s.
     input_steps: usize,
+    /// For the release of large aliases, which no packet ends.
+    aliases: Stall,
     /// For the chance to send a queued message. Ends when a message is sent.
     pub(super) queue: Stall,
     /// For space in the socket. Ends when the socket takes any bytes.
@@ -53,14 +59,19 @@ impl ConnectionStalls {
         self.input.update(bytes > 0, now);
     }
 
+    /// Records the size of the client's aliases.
+    pub(super) fn update_aliases(&mut self, bytes: usize, now: Timestamp) {
+        self.aliases.update(bytes > ALIAS_BYTES_PRESSURE_MAX, now);
+    }
+
     /// Returns since when messages for the client have waited.
     pub(super) fn outgoing_since(&self) -> Option<Timestamp> {
         self.queue.since.into_iter().chain(self.output.since).min()
     }
 
-    /// Returns since when input has waited.
+    /// Returns since when input has waited, or the aliases have been large.
     pub(super) fn incoming_since(&self) -> Option<Timestamp> {
-        self.input.since
+        self.input.since.into_iter().chain(self.aliases.since).min()
     }
 }
 
@@ -78,6 +89,18 @@ mod tests {
         stalls.update_input(2 * EXEMPT_STEP, third);
         assert_eq!(stalls.incoming_since(), Some(third));
         stalls.update_input(0, third);
+        assert_eq!(stalls.incoming_since(), None);
+    }
+
+    #[test]
+    fn large_aliases_stall_an_active_client_until_it_shortens_them() {
+        let [first, second] = [1, 2].map(Timestamp::from_millis);
+        let mut stalls = ConnectionStalls::default();
+        stalls.update_aliases(ALIAS_BYTES_PRESSURE_MAX + 1, first);
+        stalls.update_input(0, second);
+        stalls.update_aliases(ALIAS_BYTES_PRESSURE_MAX + 2, second);
+        assert_eq!(stalls.incoming_since(), Some(first));
+        stalls.update_aliases(ALIAS_BYTES_PRESSURE_MAX, second);
         assert_eq!(stalls.incoming_since(), None);
     }
 

@@ -131,7 +131,8 @@ pub(crate) fn close_unacknowledging(resources: &Resources) {
 }
 
 /// Closes connections whose input has stalled, while exempt input and the unacknowledged messages together
-/// exceed the limit for buffers. Active clients are spared, because they would reconnect and hold as much again.
+/// exceed the limit for buffers. Large aliases count as stalled input. Other active clients are spared, because
+/// they would reconnect and hold as much again.
 fn close_stalled_input(resources: &Resources) {
     let budget = &resources.pressure.budget;
     let unacknowledged = resources.pressure.unacknowledged.load(Ordering::Relaxed);
