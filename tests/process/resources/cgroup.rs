@@ -5,6 +5,7 @@ mod bursts;
 mod clients;
 mod connecting;
 mod groups;
+mod oversized;
 mod stalling;
 
 use std::net::SocketAddr;

@@ -37,7 +37,7 @@ use crate::delivery::routes::Routes;
 use crate::delivery::shared::{ShareResult, SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::SharedRoute;
 use crate::delivery::waiter::{CommandWaiter, LiveWaiter};
-use crate::resources::overload::is_stored;
+use crate::resources::overload::Reach;
 
 /// The prefix of the client IDs under which the admin API publishes.
 pub(super) const PUBLISHER: &str = reserved::ADMIN;
@@ -68,6 +68,7 @@ pub(super) async fn publish(
         .packet_bytes_max
         .saturating_mul(2)
         .saturating_add(BODY_BYTES_MAX);
+    let body_bytes_max = broker.resources.body_bytes_max(body_bytes_max);
     let body: NewMessage = read_json(request, body_bytes_max).await?;
     let message = message(body, broker)?;
     let local = broker.cluster.serving().ok_or_else(Problem::no_quorum)?;
@@ -221,7 +222,7 @@ async fn forward(
     let mut routes = None;
     if let Err(resource) = broker
         .resources
-        .admit_message(message, || is_stored(routes.insert(route())))
+        .admit_message(message, || Reach::of(routes.insert(route())))
     {
         let detail = format!("the message was not published: {}", resource.advice());
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));

@@ -25,7 +25,7 @@ use crate::delivery::shared_choice::{GroupTarget, SharedRoute};
 use crate::delivery::waiter::LiveWaiter;
 use crate::metrics::causes::{CloseCause, LossCause};
 use crate::metrics::{count, rates};
-use crate::resources::overload::is_stored;
+use crate::resources::overload::Reach;
 use crate::trace;
 
 impl Connection {
@@ -77,8 +77,15 @@ impl Connection {
             .stamp(&mut message, &self.client.client_id, user);
         // Routing advances the rotation of a shared subscription, so the result is reused.
         let mut routes = None;
-        let is_queued = || is_stored(routes.insert(self.route(&message)));
-        if let Err(resource) = self.broker.resources.admit_message(&message, is_queued) {
+        let reach = || {
+            let reach = Reach::of(routes.insert(self.route(&message)));
+            if self.is_recorded(message.qos) || self.routing.choice.has_logged() {
+                reach.logged_first()
+            } else {
+                reach
+            }
+        };
+        if let Err(resource) = self.broker.resources.admit_message(&message, reach) {
             return self.reject_for_shortage(packet_id, &message, resource);
         }
         if message.retain && !self.broker.cluster.logs_messages() {

@@ -1,11 +1,13 @@
 //! Decides which requests a node rejects while memory or disk space is short. Each decision reads
 //! the local replica, which may lag; a client that it rejects for that reason succeeds on a retry.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
-use codec::{ClientId, Connect, Message, Qos, TopicFilter, Will};
+use codec::{ClientId, Connect, Message, Peek, Qos, TopicFilter, Will};
 use raft_store::Machine;
 
+use super::copies::{self, COPIES_OF_BODY, LARGE_BYTES, Reach};
 use super::headroom::{Charge, HandshakePermit, connection_bytes};
 use super::level::Level;
 use crate::access::refused::Refused;
@@ -200,6 +202,31 @@ impl Resources {
             || self.overload.headroom.try_charge(bytes).is_some()
     }
 
+    /// Returns whether the memory has room for the packet at the start of a connection's `input`, which may be
+    /// incomplete.
+    pub(crate) fn admit_packet(&self, input: &[u8]) -> bool {
+        let next = Peek::new(input);
+        let (Some(packet_type), Some(bytes)) = (next.packet_type(), next.remaining_length()) else {
+            return true;
+        };
+        if bytes <= LARGE_BYTES {
+            return true;
+        }
+        let nodes = self.cluster.members().members.len();
+        let peak_bytes = bytes.saturating_mul(copies::of_packet(packet_type, nodes));
+        peak_bytes.saturating_sub(input.len()) <= self.overload.measure_room()
+    }
+
+    /// Lowers the limit for the body of a request to what the memory has room for. An encoded message that
+    /// is not large always fits.
+    pub(crate) fn body_bytes_max(&self, configured: usize) -> usize {
+        let always_admitted = 2 * LARGE_BYTES;
+        if configured <= always_admitted {
+            return configured;
+        }
+        (self.overload.measure_room() / COPIES_OF_BODY).clamp(always_admitted, configured)
+    }
+
     /// Charges an authenticated client for the memory of its connection. If a node under pressure has too
     /// little, a client that can free memory gets a place in the reserve. `client_id` is `None` if the
     /// broker assigns it.
@@ -219,6 +246,11 @@ impl Resources {
         }
         let will = connect.will.as_ref();
         let will_bytes = will.map_or(0, |will| will.message.memory_bytes());
+        // The subscribers of a will are unknown until it is published.
+        let shards = self.cluster.shards.count().into();
+        if will_bytes > LARGE_BYTES && !self.has_room_for_copies(will_bytes, shards) {
+            return Err(rejected());
+        }
         let bytes = match resumed {
             Some(client_id) => self.bytes_to_resume(client_id, will_bytes),
             None => connection_bytes(0, 0, will_bytes),
@@ -327,16 +359,22 @@ impl Resources {
             })
     }
 
-    /// Checks a new message against the memory and disk limits. `is_stored` returns whether it
-    /// would be queued in a shard, and is called only under pressure.
+    /// Checks a new message against the memory and disk limits. `reach` is called only under
+    /// pressure, or for a large message.
     ///
     /// # Errors
-    /// The message would grow the state, and this resource is short.
+    /// The message would grow the state while this resource is short, or its copies do not fit.
     pub(crate) fn admit_message(
         &self,
         message: &Message,
-        is_stored: impl FnOnce() -> bool,
+        reach: impl FnOnce() -> Reach,
     ) -> Result<(), Resource> {
+        let reach = LazyCell::new(reach);
+        let (bytes, shards) = (message.memory_bytes(), self.cluster.shards.count());
+        if bytes > LARGE_BYTES && !self.has_room_for_copies(bytes, reach.entries(message, shards)) {
+            Resource::Memory.count_rejection(Request::Publish);
+            return Err(Resource::Memory);
+        }
         if self.overload.has_many_fan_outs() && self.exceeds_fan_out_limits(message) {
             Resource::FanOut.count_rejection(Request::Publish);
             return Err(Resource::FanOut);
@@ -366,11 +404,20 @@ impl Resources {
         } else {
             return Ok(());
         };
-        if message.qos == Qos::AtMostOnce || !is_stored() {
+        if message.qos == Qos::AtMostOnce || !reach.is_stored {
             return Ok(());
         }
         short.count_rejection(Request::Publish);
         Err(short)
+    }
+
+    /// Returns whether a message of this size may enter so many log entries. Every node holds the same state, so
+    /// the memory of this node stands for that of the others.
+    fn has_room_for_copies(&self, message_bytes: usize, entries: usize) -> bool {
+        let nodes = self.cluster.members().members.len();
+        // The measurement includes the copy that has been received.
+        let further_copies = copies::of_message(entries, nodes) - 1;
+        message_bytes.saturating_mul(further_copies) <= self.overload.measure_room()
     }
 
     /// Checks the will of a CONNECT, which the shard stores while the client is connected.

@@ -99,6 +99,11 @@ impl Thresholds {
         charged < self.share(LASTING_WILLS_PERCENT)
     }
 
+    /// Returns the memory between `charged` and the start of [`Level::Exhausted`].
+    pub(super) fn room(self, charged: u64) -> u64 {
+        self.share(EXHAUSTED_PERCENT).saturating_sub(charged)
+    }
+
     /// Returns how many messages the persistent sessions of all shards may have in flight.
     pub(super) fn in_flight_max(self) -> u64 {
         ((self.high >> 20) * IN_FLIGHT_PER_MIB).max(IN_FLIGHT_MIN)
@@ -114,7 +119,7 @@ impl Thresholds {
         if level >= Level::Exhausted {
             return 0;
         }
-        self.share(EXHAUSTED_PERCENT).saturating_sub(usage.charged)
+        self.room(usage.charged)
     }
 
     /// Returns the level that follows `previous` at this usage.
