@@ -40,7 +40,7 @@ pub(super) struct ConnectionStalls {
     pub(super) input: Stall,
     /// The size of the unprocessed input, in whole [`EXEMPT_STEP`]s.
     input_steps: usize,
-    /// For the release of large aliases, which no packet ends.
+    /// For the release of large aliases. Ends only when the client redefines them with shorter topics.
     aliases: Stall,
     /// For the chance to send a queued message. Ends when a message is sent.
     pub(super) queue: Stall,

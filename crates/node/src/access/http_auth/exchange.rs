@@ -171,7 +171,7 @@ impl Response {
         // HTTP/1.0 has no chunks.
         let is_chunked = self.announces_chunks() && self.version != Version::HTTP_10;
         let is_framed = self.header("content-length").is_some() || is_chunked;
-        // Otherwise, this is the complete response of a service that uses only the status.
+        // A response that announces no body is complete: its service uses only the status.
         let announces_body = self.headers.contains_key("content-type") || self.announces_chunks();
         let is_empty = self.text().is_ok_and(str::is_empty);
         self.status != 204 && !is_framed && announces_body && is_empty
