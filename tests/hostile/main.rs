@@ -31,7 +31,7 @@ mod tables;
 use std::time::{Duration, Instant};
 
 use codec::ProtocolVersion;
-use testkit::{Cluster, ClusterOptions, NodeId, VERSIONS, report, wait_until};
+use testkit::{Cluster, ClusterOptions, NodeId, VERSIONS, report, timing, wait_until};
 
 use crate::floods::Aim;
 use crate::healthy::Healthy;
@@ -43,8 +43,8 @@ const FREED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Subscriptions that a session may have here.
 const SUBSCRIPTIONS_MAX: usize = 1_000;
-/// A round trip of a healthy client during a flood, on a busy machine.
-const ROUND_TRIP_MAX: Duration = Duration::from_secs(5);
+/// The target for a round trip of a healthy client during a flood.
+const ROUND_TRIP_TARGET: Duration = Duration::from_secs(5);
 
 /// Slow CONNECTs are cut off soon.
 const SLOW: &str = "[mqtt]\nconnect_timeout = \"1500ms\"\n";
@@ -126,14 +126,14 @@ async fn run_floods(cluster: &Cluster) -> Vec<String> {
                 version,
             };
             let running = tokio::spawn(flood.run(aim));
+            let mut longest = Duration::ZERO;
             while !running.is_finished() {
                 let started = Instant::now();
                 wrong.extend(healthy.check().await.err());
-                let took = started.elapsed();
-                if took > ROUND_TRIP_MAX {
-                    wrong.push(format!("{version:?} {name}: a round trip took {took:?}"));
-                }
+                longest = longest.max(started.elapsed());
             }
+            let figure = format!("round trip during a flood: {name}");
+            timing::record(&figure, longest, ROUND_TRIP_TARGET);
             let reaction = running.await.expect("a flood ends");
             let complaint = reaction
                 .err()

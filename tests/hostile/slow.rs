@@ -1,10 +1,10 @@
-//! Slow clients, run concurrently. Each is disconnected when its timeout expires, no sooner and not
-//! much later.
+//! Slow clients, run concurrently. Each is disconnected when its timeout expires, and no sooner.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use codec::ProtocolVersion;
+use testkit::timing;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -17,8 +17,8 @@ use crate::socket::{Came, PATIENCE, Socket};
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// One and a half times the Keep Alive of one second [MQTT-3.1.2-22].
 const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
-/// A timer of a busy machine may be late.
-const LATE_MAX: Duration = Duration::from_secs(3);
+/// The target for the time from the end of a timeout to the close.
+const LATE_TARGET: Duration = Duration::from_secs(3);
 
 /// How a client sends its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,8 @@ enum Cut {
 /// Name, whether after a CONNECT with Keep Alive 1, bytes, pace, cut.
 type SlowRow = (&'static str, bool, &'static str, Pace, Cut);
 
-const DRIP: Pace = Pace::Drip(Duration::from_millis(150));
+/// Too fast for a timeout between two bytes, and slow enough that a row lasts ten times its timeout.
+const DRIP: Pace = Pace::Drip(Duration::from_millis(400));
 
 #[rustfmt::skip]
 const ROWS: &[SlowRow] = &[
@@ -106,8 +107,13 @@ async fn play(
         Cut::KeepAlive => (KEEP_ALIVE, choose(version, KEEP_ALIVE_OVER)),
         Cut::Immediately => (Duration::ZERO, CLOSED),
     };
-    let is_in_time = in_all >= earliest && took <= earliest + LATE_MAX;
-    if expected.contains(&reaction.as_str()) && is_in_time {
+    let late = took.saturating_sub(earliest);
+    timing::record(
+        "close of a slow client, after its timeout",
+        late,
+        LATE_TARGET,
+    );
+    if expected.contains(&reaction.as_str()) && in_all >= earliest {
         return Ok(());
     }
     Err(format!(

@@ -44,6 +44,7 @@ pub mod states;
 #[cfg(test)]
 mod stub;
 pub mod summary;
+pub mod timing;
 pub mod wait;
 pub mod wall_clock;
 pub mod wire;

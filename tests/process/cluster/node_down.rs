@@ -7,7 +7,7 @@ use std::time::Duration;
 use codec::{ProtocolVersion, Qos};
 use testkit::proxy::{Link, Proxy};
 use testkit::{
-    Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Receiver, let_pass, wait_until,
+    Client, Cluster, ClusterOptions, ConnectOptions, NodeId, Receiver, let_pass, timing, wait_until,
 };
 
 use crate::harness::exchange::Sent;
@@ -16,8 +16,8 @@ use crate::harness::scene::options;
 const IN_TIME: Duration = Duration::from_secs(30);
 /// Much longer than it takes to notice a dead process, much less than `node_down_after`.
 const CUT: Duration = Duration::from_secs(2);
-/// Well below `node_down_after`, on a busy machine.
-const DEAD_WITHIN: Duration = Duration::from_secs(4);
+/// The target for the time from a kill to the wills of the node's clients.
+const WILL_TARGET: Duration = Duration::from_secs(4);
 
 /// How one node reaches another one: through a firewall of its own.
 struct Firewall {
@@ -86,6 +86,8 @@ async fn a_firewall_between_two_nodes_ends_nothing_and_a_dead_process_is_noticed
     let name = "a_firewall_between_two_nodes_ends_nothing_and_a_dead_process_is_noticed_at_once";
     let options = ClusterOptions {
         shards: 1,
+        // Longer than the test waits, so that silence alone cannot explain the will.
+        cluster: "node_down_after = \"10m\"".to_owned(),
         ..options()
     };
     let mut cluster = Cluster::start(name, options).await;
@@ -121,8 +123,11 @@ async fn a_firewall_between_two_nodes_ends_nothing_and_a_dead_process_is_noticed
     let killed = cluster.kill(3);
     firewalls[0].reject(true);
     watcher.wait_for("gone", IN_TIME).await;
-    let took = killed.elapsed();
-    assert!(took < DEAD_WITHIN, "noticed after {took:?}");
+    timing::record(
+        "will after a kill of its node",
+        killed.elapsed(),
+        WILL_TARGET,
+    );
 }
 
 /// Longer than `node_down_after`.

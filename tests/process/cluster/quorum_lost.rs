@@ -1,5 +1,6 @@
-//! A node without a lease acknowledges nothing, becomes unready, and disconnects its clients within
-//! lease + `quorum_lost_after` + 1 s. No acknowledged message is lost after healing (G8).
+//! A node without a lease acknowledges nothing, becomes unready, and disconnects its clients.
+//! No acknowledged message is lost after healing (G8). The simulation of `liveness` checks the time
+//! limit, lease + `quorum_lost_after`, on virtual time.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use testkit::client::{is_acknowledgement, is_unsuback};
 use testkit::connect::ConnectError;
 use testkit::{
     Client, Cluster, ConnectOptions, Delivery, NodeId, Outgoing, Receiver, VERSIONS, oracle,
-    wait_until,
+    timing, wait_until,
 };
 
 use crate::harness::scene::{options, payloads, publish_all, resent, tag};
@@ -16,9 +17,8 @@ use crate::harness::scene::{options, payloads, publish_all, resent, tag};
 /// The defaults of `cluster.lease` and `cluster.quorum_lost_after`.
 const LEASE: Duration = Duration::from_secs(1);
 const QUORUM_LOST_AFTER: Duration = Duration::from_secs(3);
+/// What the targets add to these.
 const GRACE: Duration = Duration::from_secs(1);
-/// What a busy test machine may add to any measured time.
-const BUSY: Duration = Duration::from_millis(500);
 const IN_TIME: Duration = Duration::from_secs(30);
 /// Messages acknowledged before the outage.
 const BEFORE: u64 = 20;
@@ -134,10 +134,9 @@ impl Lonely {
         self.client.send_unsubscribe(&self.topic("other")).await;
     }
 
-    /// No acknowledgement, a reason for v5, and the close in time.
-    async fn expect_closed(&mut self, outage_at: Instant) {
-        let limit = (LEASE + QUORUM_LOST_AFTER + GRACE + BUSY).saturating_sub(outage_at.elapsed());
-        let before = self.client.expect_closed(limit).await;
+    /// No acknowledgement, a reason for v5, and the close.
+    async fn expect_closed(&mut self) {
+        let before = self.client.expect_closed(IN_TIME).await;
         let acknowledged: Vec<&Packet> = before
             .iter()
             .filter(|packet| is_acknowledgement(packet))
@@ -260,23 +259,28 @@ async fn go_through(cluster: &mut Cluster, outage: Outage) {
             Outage::Suspended => cluster.suspend(*other).await,
         }
     }
-    let limit = LEASE + GRACE + BUSY;
-    wait_until("the node without a lease is unready", limit, async || {
+    wait_until("the node without a lease is unready", IN_TIME, async || {
         // Other readiness checks may fail while the lease is still held.
         let ready = cluster.get(alone, "/readyz").await;
         ready.is_some_and(|(status, text)| status == 503 && text.contains(NO_LEASE))
     })
     .await;
+    timing::record(
+        "unready after the loss of the quorum",
+        outage_at.elapsed(),
+        LEASE + GRACE,
+    );
     for client in &mut clients {
         client.ask_for_everything().await;
     }
     for client in &mut clients {
-        client.expect_closed(outage_at).await;
+        client.expect_closed().await;
     }
-    cluster.history().note(format!(
-        "clients closed {:?} after the outage",
-        outage_at.elapsed()
-    ));
+    timing::record(
+        "clients closed after the loss of the quorum",
+        outage_at.elapsed(),
+        LEASE + QUORUM_LOST_AFTER + GRACE,
+    );
     for version in VERSIONS {
         expect_refused(cluster, alone, version).await;
     }

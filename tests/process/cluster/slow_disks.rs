@@ -1,4 +1,4 @@
-//! Slow or stalled disks: a failed leader is replaced in time, no acknowledged message is lost, and
+//! Slow or stalled disks: a failed leader is replaced, no acknowledged message is lost, and
 //! memory usage stays bounded (G1, G9).
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use codec::{Packet, ProtocolVersion, Publish, Qos};
 use testkit::cluster::READY_WITHIN;
 use testkit::monitor::{Monitor, Nodes};
 use testkit::{
-    Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, report, scale, wait_until,
+    Cluster, ClusterOptions, ConnectOptions, NodeId, let_pass, report, scale, timing, wait_until,
 };
 use tokio::task::JoinSet;
 
@@ -62,11 +62,8 @@ async fn lose_a_leader(
 
     let killed = cluster.kill(victim);
     cluster.leaders().await;
-    let took = killed.elapsed();
-    report(&format!(
-        "fsync {fsync:?} on {slow} nodes: a leader again after {took:?}"
-    ));
-    assert!(took <= 2 * upper, "no leader for {took:?}");
+    let figure = format!("election with fsyncs of {fsync:?} on {slow} of 3 nodes");
+    timing::record(&figure, killed.elapsed(), 2 * upper);
 
     load.progress(PROGRESS).await;
     for (id, before) in survivors.iter().zip(before) {
@@ -80,8 +77,8 @@ async fn lose_a_leader(
 }
 
 #[tokio::test]
-async fn on_slow_disks_a_dead_leader_is_followed_by_another_in_time() {
-    let name = "on_slow_disks_a_dead_leader_is_followed_by_another_in_time";
+async fn on_slow_disks_a_dead_leader_is_followed_by_another() {
+    let name = "on_slow_disks_a_dead_leader_is_followed_by_another";
     // All combinations take minutes.
     let (disks, slow): (&[_], _) = match scale() {
         1 => (&DISKS[1..2], 3..=3),

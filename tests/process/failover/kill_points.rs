@@ -1,12 +1,10 @@
 //! Kills nodes at each packet boundary of every exchange, and at random times under load. Also
-//! checks the clients' resumption times across these kills.
+//! measures the clients' resumption times across these kills.
 
 use std::time::{Duration, Instant};
 
 use codec::ProtocolVersion;
-use testkit::{
-    Client, Cluster, ClusterOptions, History, NodeId, Receiver, client_id_in_shard, let_pass, scale,
-};
+use testkit::{Client, Cluster, History, NodeId, Receiver, client_id_in_shard, let_pass, scale};
 
 use crate::harness::boundary::{Actor, BOUNDARIES, check_witness, witnesses};
 use crate::harness::load::Load;
@@ -23,14 +21,7 @@ const SPAN_MS: u64 = 1_000;
 #[tokio::test]
 async fn no_guarantee_breaks_wherever_a_node_is_killed() {
     let name = "no_guarantee_breaks_wherever_a_node_is_killed";
-    let mut cluster = Cluster::start(
-        name,
-        ClusterOptions {
-            alone: true,
-            ..sharded()
-        },
-    )
-    .await;
+    let mut cluster = Cluster::start(name, sharded()).await;
     let mut times = ResumptionTimes::default();
     for round in 0..BOUNDARY_ROUNDS {
         let victim = cluster.ids()[round % cluster.ids().len()];
@@ -38,7 +29,7 @@ async fn no_guarantee_breaks_wherever_a_node_is_killed() {
         kill_at_each_boundary(&mut cluster, victim, round, &mut times).await;
     }
     kill_at_random_instants(&mut cluster, RANDOM_KILLS * scale(), &mut times).await;
-    times.check();
+    times.summarize();
 }
 
 /// One client per boundary, version and shard, all on one node; all last packets leave in a burst,

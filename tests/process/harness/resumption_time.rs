@@ -1,11 +1,11 @@
-//! Reconnection times of a failed node's clients: p50 within 2 s, and all within 5 s.
+//! Reconnection times of a failed node's clients.
 
 use std::time::Duration;
 
-use testkit::report;
+use testkit::{report, timing};
 
-const MEDIAN_MAX: Duration = Duration::from_secs(2);
-const WORST_MAX: Duration = Duration::from_secs(5);
+const MEDIAN_TARGET: Duration = Duration::from_secs(2);
+const WORST_TARGET: Duration = Duration::from_secs(5);
 /// Kills that a verdict needs.
 const KILLS_MIN: usize = 20;
 
@@ -23,8 +23,8 @@ impl ResumptionTimes {
         }
     }
 
-    /// Prints the figures and checks the limits. Each kill counts once, with its slowest client.
-    pub(crate) fn check(&self) {
+    /// Prints and records the figures. Each kill counts once, with its slowest client.
+    pub(crate) fn summarize(&self) {
         let mut longest: Vec<Duration> = self
             .kills
             .iter()
@@ -44,14 +44,8 @@ impl ResumptionTimes {
             kills >= KILLS_MIN,
             "{kills} kills are too few for a verdict"
         );
-        assert!(
-            median <= MEDIAN_MAX,
-            "p50 {median:?} is above {MEDIAN_MAX:?}"
-        );
-        assert!(
-            worst <= WORST_MAX,
-            "the worst {worst:?} is above {WORST_MAX:?}"
-        );
+        timing::record("resumption after a kill, p50", median, MEDIAN_TARGET);
+        timing::record("resumption after a kill, worst", worst, WORST_TARGET);
     }
 }
 

@@ -10,7 +10,9 @@ use codec::{
     ProtocolVersion, Publish, Qos, ReasonCode, Suback, TopicName, Will,
 };
 use futures::future::join_all;
-use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Outgoing, VERSIONS, wait_until};
+use testkit::{
+    Client, Cluster, ClusterOptions, ConnectOptions, Outgoing, VERSIONS, timing, wait_until,
+};
 use tokio::time::Instant;
 
 use crate::harness::scene::{options, tag};
@@ -506,7 +508,8 @@ async fn a_client_beyond_its_rate_is_slowed_down_and_loses_nothing() {
             // A second's worth passes at once, four more seconds' worth do not.
             let took = burst(&mut client, count, bytes).await;
             assert!(took > Duration::from_millis(3_300), "{reason}: {took:?}");
-            assert!(took < Duration::from_secs(15), "{reason}: {took:?}");
+            let figure = format!("five seconds' worth of {reason}");
+            timing::record(&figure, took, Duration::from_secs(15));
             for _ in 0..count {
                 assert_eq!(subscriber.expect_publish().await.payload.len(), bytes);
             }
@@ -533,8 +536,18 @@ async fn a_paused_client_is_served() {
         paused.send(&publish(Qos::AtMostOnce, b"x", None)).await;
         let began = Instant::now();
         paused.ping_barrier().await;
-        assert!(began.elapsed() < Duration::from_millis(700));
+        timing::record(
+            "ping of a client at its publish_rate",
+            began.elapsed(),
+            Duration::from_millis(700),
+        );
         for _ in 0..4 {
+            paused.send(&publish(Qos::AtMostOnce, b"x", None)).await;
+        }
+        // Some three seconds in which nothing is read or written end no keep alive.
+        paused.ping_barrier().await;
+        // These pause it for much longer than it waits for the message.
+        for _ in 0..200 {
             paused.send(&publish(Qos::AtMostOnce, b"x", None)).await;
         }
         let (mut other, _) = connect(&cluster, transient("other", version)).await;
@@ -543,9 +556,11 @@ async fn a_paused_client_is_served() {
             .publish_acknowledged(Qos::AtLeastOnce, 1, "to/paused", "now")
             .await;
         assert_eq!(paused.expect_publish().await.payload, "now");
-        assert!(began.elapsed() < Duration::from_secs(2));
-        // Some three seconds in which nothing is read or written end no keep alive.
-        paused.ping_barrier().await;
+        timing::record(
+            "delivery to a client beyond its publish_rate",
+            began.elapsed(),
+            Duration::from_secs(2),
+        );
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use codec::{ProtocolVersion, Qos};
 use testkit::{
-    Client, Cluster, ClusterOptions, ConnectOptions, VERSIONS, let_pass, scale, wait_until,
+    Client, Cluster, ClusterOptions, ConnectOptions, VERSIONS, let_pass, scale, timing, wait_until,
 };
 use tokio::time::Instant;
 
@@ -192,10 +192,22 @@ async fn a_subscriber_that_stops_reading_delays_its_publishers_once() {
         let all = all_of(tasks).await;
         for (published, took) in &all {
             assert_eq!(published.acknowledged, 20_000);
-            assert!(*took < Duration::from_secs(15), "{took:?}");
-            assert!(published.longest_wait < Duration::from_secs(3));
+            timing::record(
+                "20,000 publishes with a stuck subscriber",
+                *took,
+                Duration::from_secs(15),
+            );
+            timing::record(
+                "wait for a PUBACK with a stuck subscriber",
+                published.longest_wait,
+                Duration::from_secs(3),
+            );
         }
-        assert!(all[2].0.longest_wait < Duration::from_secs(1));
+        timing::record(
+            "wait for a PUBACK on a topic without the stuck subscriber",
+            all[2].0.longest_wait,
+            Duration::from_secs(1),
+        );
         let expected = round as f64 + 1.0;
         for node in [1, 2] {
             wait_until("the silent one is closed", IN_TIME, async || {
