@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use codec::{Packet, ProtocolVersion, ReasonCode};
+use testkit::client::PATIENCE;
 use testkit::{Client, ConnectOptions};
 
 use crate::registry::{Scene, Test};
@@ -23,15 +24,12 @@ async fn silence(scene: Scene) {
     for address in &scene.nodes {
         let id = format!("{}silent", scene.prefix.as_str());
         let options = ConnectOptions::transient(id, scene.version).keep_alive_s(KEEP_ALIVE_S);
+        // The broker starts its timer after this.
+        let connecting = Instant::now();
         let mut client = Client::connect_any(&[*address], &options, &scene.history).await;
-        let silent_since = Instant::now();
-        let before = client.expect_closed(Duration::from_secs(10)).await;
-        let took = silent_since.elapsed();
-        // From its CONNACK on, which came after the broker had read its CONNECT.
-        assert!(
-            took >= not_before - Duration::from_millis(100),
-            "closed after {took:?}"
-        );
+        let before = client.expect_closed(PATIENCE).await;
+        let took = connecting.elapsed();
+        assert!(took >= not_before, "closed after {took:?}");
         let told: Vec<ReasonCode> = before
             .iter()
             .map(|packet| match packet {

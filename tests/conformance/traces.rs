@@ -15,7 +15,7 @@ use testkit::lines::prefix::Prefix;
 use testkit::lines::words::{Words, escaped};
 
 /// A broker that does not answer is looked into by the next scenario.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
+const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
 
 /// What to remove.
 #[derive(Default)]

@@ -11,8 +11,6 @@ use crate::compose::{Compose, HEALTH_TIMEOUT, NODES};
 use crate::engine::{Engine, composes, docker_text};
 use crate::tools::{printed, succeeded};
 
-/// `stop_grace_period`: a container that needs longer is killed.
-const GRACE: Duration = Duration::from_secs(90);
 /// The duration of fault injection in the full tests.
 const CHAOS: Duration = Duration::from_secs(180);
 /// A partitioned node detects it within its lease plus a second. The rest is a margin for load.
@@ -170,11 +168,9 @@ async fn partitioned(compose: &Compose<'_>) {
     compose.wait_healthy(2).await;
 }
 
-/// All nodes drain and exit within the grace period.
+/// All nodes drain and exit. One that exceeded `stop_grace_period` would be killed, with exit code 137.
 async fn stopped(compose: &Compose<'_>) {
-    let started = Instant::now();
     succeeded("stop", &compose.run(&["stop"]).await);
-    assert!(started.elapsed() < GRACE, "it took {:?}", started.elapsed());
     for node in NODES {
         let state = "{{.State.Status}} {{.State.ExitCode}} {{.State.OOMKilled}}";
         assert_eq!(

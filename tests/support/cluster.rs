@@ -54,7 +54,7 @@ pub const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Until a process has ended after SIGTERM.
 const ENDED_WITHIN: Duration = Duration::from_secs(60);
 /// For the admin port of a running node: a slow response must not read as "not ready" or as 0.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Lines of history, and of each node's log, that a failing test prints.
 const HISTORY_LINES_MAX: usize = 2_000;
 const LOG_LINES_MAX: usize = 100;
@@ -92,7 +92,7 @@ pub struct ClusterOptions {
     pub environment: &'static [(&'static str, &'static str)],
     /// The internal thresholds of the nodes.
     pub thresholds: Thresholds,
-    /// No other cluster may run concurrently; for tests that measure time.
+    /// No other cluster may run concurrently; for tests that measure memory, CPU time or pauses.
     pub alone: bool,
     /// Many tests share the cluster, and it is exempt from the concurrency limit: the caller limits
     /// the number of such clusters.

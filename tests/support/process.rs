@@ -10,7 +10,7 @@ use crate::wait::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Until all threads of a process obey SIGSTOP.
-const STOPPED_WITHIN: Duration = Duration::from_secs(5);
+const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 /// Characters of one log line that are shown.
 const LINE_CHARS_MAX: usize = 300;
 

@@ -278,7 +278,7 @@ async fn an_expired_token_ends_the_connection() {
     let mut witness = connected(&cluster, 1, &witness).await;
     witness.subscribe("will/+", Qos::AtMostOnce).await;
     for (version, id) in VERSIONS.into_iter().zip(["old", "new"]) {
-        let exp = now_s() + 3;
+        let exp = now_s() + 10;
         let claims = json!({"sub": "alice", "aud": "holdfast", "exp": exp});
         let options = transient(id, version, ("alice", &token(&claims, SECRET)));
         let mut client = connected(&cluster, 1, &options.will(will(&format!("will/{id}")))).await;

@@ -190,7 +190,7 @@ async fn only_denials_count_as_failed_logins() {
 #[tokio::test]
 async fn a_cached_login_ends_at_its_expiry_time() {
     let setup = Setup::start("a_cached_login_ends_at_its_expiry_time", "").await;
-    let soon = SystemTime::now() + Duration::from_secs(4);
+    let soon = SystemTime::now() + Duration::from_secs(10);
     let expire_at = soon.duration_since(UNIX_EPOCH).unwrap().as_secs();
     let body = json!({ "result": "allow", "expire_at": expire_at }).to_string();
     let mut client = setup.admit("c1", &body).await;

@@ -117,12 +117,12 @@ async fn clients_are_told_why_the_node_leaves() {
 async fn balancers_notice_before_anybody_is_turned_away() {
     let name = "balancers_notice_before_anybody_is_turned_away";
     let options = ClusterOptions {
-        limits: "[shutdown]\ngrace = \"3s\"\nclose_rate = 1",
+        limits: "[shutdown]\ngrace = \"10s\"\nclose_rate = 1",
         ..options()
     };
     let mut cluster = Cluster::start(name, options).await;
     let mut clients = Vec::new();
-    for number in 0..3 {
+    for number in 0..20 {
         let options = ConnectOptions::persistent(format!("c-{number}"), ProtocolVersion::V5);
         let address = [cluster.mqtt(1)];
         clients.push(Client::connect_any(&address, &options, cluster.history()).await);
@@ -154,7 +154,7 @@ async fn balancers_notice_before_anybody_is_turned_away() {
         leads.count()
     };
     wait_until("it leads nothing", IN_TIME, async || leads(1).await == 0).await;
-    // One a second: the last of four is served for three seconds more.
+    // One a second: the last client is served for twenty seconds more.
     let mut still_there = 0;
     for client in &mut clients {
         client.send(&Packet::Pingreq).await;

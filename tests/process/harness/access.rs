@@ -15,7 +15,7 @@ use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, NodeId, http, wai
 use crate::harness::scene::options;
 
 /// Timeout for observing that a connection is closed, on a busy machine.
-pub(crate) const CLOSED_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const CLOSED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Temporary credential files.
 pub(crate) struct Files(TempDir);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::Value;
-use testkit::cluster::READY_WITHIN;
+use testkit::cluster::{READY_WITHIN, RESPONSE_TIMEOUT};
 use testkit::{Cluster, NodeId, http, let_pass, wait_until};
 
 use crate::cli::commands::{Ran, run};
@@ -104,7 +104,8 @@ pub(crate) async fn balance_leaders(cluster: &Cluster) {
 
 /// The sum of all samples of a metric; 0 if the node does not respond.
 pub(crate) async fn gauge(admin: SocketAddr, name: &str) -> f64 {
-    let (_, text) = http::get(admin, "/metrics").await.unwrap_or_default();
+    let response = http::get_within(admin, "/metrics", RESPONSE_TIMEOUT).await;
+    let (_, text) = response.unwrap_or_default();
     let samples = http::parse_metrics(&text).into_iter();
     let named = samples.filter(|sample| sample.name == name);
     named.map(|sample| sample.value).sum()

@@ -310,12 +310,14 @@ async fn a_wildcard_reads_all_shards_also_after_all_nodes_died() {
 
 #[tokio::test]
 async fn a_retained_message_counts_its_expiry_down_and_goes() {
+    /// Long enough for the first read on a busy machine.
+    const SHORT_S: u32 = 12;
     let name = "a_retained_message_counts_its_expiry_down_and_goes";
     let cluster = Cluster::start(name, sharded()).await;
     let mut source = publisher(&cluster, 1, "r-expiry", ProtocolVersion::V5).await;
     let topics: Vec<String> = (0..8).map(|number| format!("r-expiry/{number}")).collect();
     for topic in &topics {
-        for (suffix, interval_s) in [("short", 4), ("long", 3_600)] {
+        for (suffix, interval_s) in [("short", SHORT_S), ("long", 3_600)] {
             let topic = format!("{topic}/{suffix}");
             let sent = Sent::new(&topic, suffix, Qos::AtLeastOnce).retained();
             sent.expires_after_s(interval_s)
@@ -348,16 +350,20 @@ async fn a_retained_message_counts_its_expiry_down_and_goes() {
     let early = read(2, "r-expiry-early", 2 * topics.len()).await;
     assert_eq!(early.len(), 2 * topics.len(), "{early:?}");
     for (topic, interval_s) in &early {
-        let most = if topic.ends_with("short") { 4 } else { 3_600 };
+        let most = if topic.ends_with("short") {
+            SHORT_S
+        } else {
+            3_600
+        };
         assert!((1..=most).contains(interval_s), "{topic}: {interval_s}");
     }
-    let_pass(Duration::from_secs(5)).await;
+    let_pass(Duration::from_secs((SHORT_S + 1).into())).await;
     let late = read(3, "r-expiry-late", topics.len()).await;
     assert_eq!(late.len(), topics.len(), "{late:?}");
     for (topic, interval_s) in &late {
         assert!(topic.ends_with("long"), "{topic} has expired");
         assert!(
-            (3_500..=3_595).contains(interval_s),
+            (3_500..3_600 - SHORT_S).contains(interval_s),
             "{topic}: {interval_s}"
         );
     }

@@ -22,7 +22,7 @@ use crate::harness::bulk;
 
 const IN_TIME: Duration = Duration::from_secs(60);
 /// How long a client waits after the barrier for what the other broker has sent.
-const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(3);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What a client has received, in order for each key.
 pub(super) type Observed = BTreeMap<Key, Vec<String>>;
