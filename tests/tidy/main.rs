@@ -21,7 +21,6 @@ mod hygiene;
 mod layers;
 mod layout;
 mod links;
-mod log_targets;
 mod metrics;
 mod publish_walk;
 mod purity;

@@ -23,7 +23,6 @@ mod error;
 mod limits;
 mod listener;
 mod log;
-pub(crate) mod log_targets;
 pub(crate) mod logging;
 mod mqtt;
 mod node;

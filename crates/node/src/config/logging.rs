@@ -5,6 +5,7 @@
 //! dozens of warnings per second while a peer is offline.
 
 mod escaping;
+mod limited_filter;
 mod output;
 mod rate_limit;
 mod writer;
@@ -22,20 +23,20 @@ use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use self::escaping::{EscapedFields, EscapedJson};
+use self::limited_filter::LimitedFilter;
 use self::output::Output;
-pub(super) use self::output::admits;
 pub(crate) use self::output::{
     flush, lost_lines, print_to_stderr, report_lost_lines, report_suppressed,
 };
 use crate::base::audit;
-use crate::config::log_targets::{ByTarget, WithTarget};
 use crate::config::{LogConfig, LogFormat, LogTarget};
 
 /// The workspace crates. `holdfast` is the binary.
-const OUR_CRATES: [&str; 6] = [
+const OUR_CRATES: [&str; 7] = [
     "holdfast",
     "node",
     "raft_store",
+    "liveness",
     "codec",
     "session",
     "router",
@@ -61,7 +62,7 @@ pub(crate) enum LevelError {
 
 /// The current log filter and the handle that replaces it.
 struct ActiveFilter {
-    handle: reload::Handle<ByTarget, Registry>,
+    handle: reload::Handle<LimitedFilter, Registry>,
     level: Mutex<String>,
 }
 
@@ -92,7 +93,7 @@ pub(crate) fn set_level(text: &str) -> Result<(), LevelError> {
         // The line that records this change may be among those that it disables.
         tracing::info!(target: audit::RELOAD_TARGET, filter = text, "audit log restricted");
     }
-    active.handle.reload(ByTarget(new))?;
+    active.handle.reload(LimitedFilter(new))?;
     let mut level = active.level.lock();
     text.clone_into(&mut level);
     Ok(())
@@ -106,7 +107,7 @@ pub(crate) fn stopping() {
     if let Some(filter) = filter(&level()) {
         let quieter = filter.with_target("openraft", LevelFilter::OFF);
         // The process is exiting, so a failure can be ignored.
-        drop(active.handle.reload(ByTarget(quieter)));
+        drop(active.handle.reload(LimitedFilter(quieter)));
     }
 }
 
@@ -194,20 +195,17 @@ pub(crate) fn init(config: &LogConfig) -> io::Result<()> {
         .with_writer(writer)
         .with_ansi(is_terminal);
     let filter = filter(&config.level).unwrap_or_default();
-    let (filter, handle) = reload::Layer::new(ByTarget(filter));
+    let (filter, handle) = reload::Layer::new(LimitedFilter(filter));
     let registry = tracing_subscriber::registry().with(filter);
     let initialized = if is_text {
-        let lines = lines.fmt_fields(EscapedFields);
-        registry
-            .with(lines.map_event_format(|format| WithTarget(format.with_ansi(is_terminal))))
-            .try_init()
+        registry.with(lines.fmt_fields(EscapedFields)).try_init()
     } else {
         registry
             .with(
                 lines
                     .json()
                     .flatten_event(true)
-                    .map_event_format(|format| EscapedJson(WithTarget(format))),
+                    .map_event_format(EscapedJson),
             )
             .try_init()
     };
@@ -228,6 +226,7 @@ mod tests {
         let filter = filter("debug").unwrap();
         assert!(filter.would_enable("raft_store::raft::shard", &Level::DEBUG));
         assert!(!filter.would_enable("raft_store::raft::shard", &Level::TRACE));
+        assert!(filter.would_enable("liveness::lease", &Level::DEBUG));
         assert!(!filter.would_enable("h2::codec", &Level::INFO));
         assert!(filter.would_enable("h2::codec", &Level::WARN));
         assert!(!filter.would_enable("openraft::core", &Level::WARN));

@@ -15,7 +15,6 @@ use super::rate_limit::{self, RateLimit, Suppressed};
 use super::writer::{Priority, Writer};
 use crate::base::{audit, ticks};
 use crate::config::LogTarget;
-use crate::config::log_targets::target_of;
 
 /// How long an exiting process waits for the log collector.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -89,7 +88,7 @@ impl Write for Line {
 }
 
 /// Counts a line against the rate limit of its kind, and returns whether it may be written.
-pub(in crate::config) fn admits(event: &Event<'_>) -> bool {
+pub(super) fn admits(event: &Event<'_>) -> bool {
     let target = event.metadata().target();
     // The reports of this module are already limited to one per kind and interval.
     if target == module_path!() || !rate_limit::applies_to(target) {
@@ -158,7 +157,7 @@ pub(crate) fn report_suppressed() {
         lines,
     } in suppressed
     {
-        let source = target_of(statement.target());
+        let source = statement.target();
         if *statement.level() == Level::INFO {
             tracing::info!(lines, kind, source, "suppressed similar log lines");
         } else {
