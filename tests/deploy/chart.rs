@@ -251,8 +251,8 @@ fn the_manifests_are_what_the_chart_renders() {
 
 /// `--reuse-values` replaces values.yaml with that of the installed chart, as this test does.
 #[test]
-fn the_values_of_earlier_charts_render_like_the_defaults() {
-    let name = "the_values_of_earlier_charts_render_like_the_defaults";
+fn the_values_of_the_previous_chart_render_like_the_defaults() {
+    let name = "the_values_of_the_previous_chart_render_like_the_defaults";
     let Some(helm) = helm() else {
         return skip(name, "no helm: scripts/setup/deploy_tools.sh prepares it");
     };
@@ -267,19 +267,17 @@ fn the_values_of_earlier_charts_render_like_the_defaults() {
         listeners[0].name=ws,listeners[0].kind=ws,listeners[0].port=8083";
     let overrides = "upgradeCheck.enabled=false,podSecurityContext.runAsUser=null,\
         podSecurityContext.runAsNonRoot=false,podSecurityContext.fsGroup=7";
-    for release in ["5d46e09", "f5c8e6f", "031b394", "a8921d5", "5d06295"] {
-        let values = read(&format!("tests/deploy/released_values/{release}.yaml"));
-        std::fs::write(chart.join("values.yaml"), values).unwrap();
-        for set in ["replicaCount=3", everything, overrides] {
-            let flags = [
-                "--is-upgrade",
-                "--set=secret.existingSecret=s",
-                "--set",
-                set,
-            ];
-            let reused = render_chart(&helm, &chart, &flags);
-            assert_eq!(reused, render(&helm, &flags), "{release}: {set}");
-        }
+    let values = read("tests/deploy/released_values/da652cd.yaml");
+    std::fs::write(chart.join("values.yaml"), values).unwrap();
+    for set in ["replicaCount=3", everything, overrides] {
+        let flags = [
+            "--is-upgrade",
+            "--set=secret.existingSecret=s",
+            "--set",
+            set,
+        ];
+        let reused = render_chart(&helm, &chart, &flags);
+        assert_eq!(reused, render(&helm, &flags), "{set}");
     }
 }
 

@@ -184,5 +184,6 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# Do not set. Identifies values that `helm upgrade --reuse-values` carried over from an older chart.
+# Do not set. The schema rejects the values of an older chart, which `helm upgrade --reuse-values` carries
+# over in place of this file. If it does, upgrade with --reset-then-reuse-values.
 valuesVersion: 4

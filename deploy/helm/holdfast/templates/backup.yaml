@@ -1,4 +1,3 @@
-{{- include "holdfast.addDefaults" . -}}
 {{- if .Values.backup.enabled }}
 {{- $claim := required "backup.enabled requires backup.existingClaim, the PersistentVolumeClaim for the backups" .Values.backup.existingClaim }}
 apiVersion: batch/v1

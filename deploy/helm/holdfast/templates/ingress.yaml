@@ -1,4 +1,3 @@
-{{- include "holdfast.addDefaults" . -}}
 {{- if .Values.ingress.enabled }}
 {{- $name := .Values.ingress.listener }}
 {{- $listener := dict }}

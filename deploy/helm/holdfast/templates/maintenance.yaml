@@ -1,4 +1,3 @@
-{{- include "holdfast.addDefaults" . -}}
 {{- if .Values.maintenance }}
 {{- if not .Values.persistence.enabled }}
 {{- fail "maintenance requires persistence.enabled: without volumes, stopping the nodes deletes all data" }}

@@ -1,4 +1,3 @@
-{{- include "holdfast.addDefaults" . -}}
 {{- if .Values.metrics.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

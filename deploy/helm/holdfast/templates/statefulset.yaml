@@ -1,4 +1,3 @@
-{{- include "holdfast.addDefaults" . -}}
 {{- if and (include "holdfast.isScalingDown" .) (not .Values.membersRemoved) -}}
 {{- fail (printf "replicaCount is %d, but the cluster has %s pods: run `holdfast members remove` for the highest node IDs, then upgrade with membersRemoved=true (see Scale in README.md)" (int .Values.replicaCount) (include "holdfast.installedReplicas" .)) -}}
 {{- end -}}

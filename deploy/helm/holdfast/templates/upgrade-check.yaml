@@ -1,4 +1,3 @@
-{{- include "holdfast.addDefaults" . -}}
 {{- $account := include "holdfast.serviceAccountName" . -}}
 {{- $hasSecret := true -}}
 {{- if .Release.IsUpgrade -}}

@@ -1,4 +1,3 @@
-{{- include "holdfast.addDefaults" . -}}
 apiVersion: v1
 kind: Pod
 metadata:

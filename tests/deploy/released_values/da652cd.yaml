@@ -1,5 +1,7 @@
-# values.yaml of the chart at 5d46e09, without comments.
+# values.yaml of the chart at da652cd, without comments.
 replicaCount: 3
+membersRemoved: false
+maintenance: false
 image:
   repository: holdfast
   tag: ""
@@ -17,23 +19,46 @@ config:
     grace: 5s
     drain_timeout: 60s
 acl: []
+sinks: []
 listeners:
   - name: tcp
     kind: mqtt
     port: 1883
 secret:
   existingSecret: ""
+  cliTokenKey: ""
 service:
   type: ClusterIP
   annotations: {}
   externalTrafficPolicy: ""
   loadBalancerSourceRanges: []
+ingress:
+  enabled: false
+  listener: ws
+  className: ""
+  host: ""
+  path: /mqtt
+  tlsSecret: ""
+  annotations: {}
 persistence:
   enabled: true
   size: 10Gi
   storageClass: ""
   accessModes: [ReadWriteOnce]
   annotations: {}
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  keep: 7
+  existingClaim: ""
+upgradeCheck:
+  enabled: true
+jobs:
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+    limits: {memory: 512Mi}
+  podAnnotations: {}
+  podLabels: {}
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
@@ -50,6 +75,14 @@ terminationGracePeriodSeconds: 120
 drain:
   enabled: true
   timeout: 60s
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
 serviceAccount:
   create: true
   name: ""
@@ -63,6 +96,7 @@ metrics:
     enabled: false
     interval: 15s
     labels: {}
+    tokenKey: operator-token
   prometheusRule:
     enabled: false
     labels: {}
@@ -71,3 +105,4 @@ podLabels: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+valuesVersion: 4
