@@ -368,12 +368,11 @@ fn holdfast_configuration(dir: &Path, id: u16, ports: &[Ports], limits: &str) ->
     });
     format!(
         "[node]\nid = {id}\ndata_dir = \"{dir}/node-{id}\"\n\
-         [cluster]\nname = \"bench\"\nlisten = \"{cluster}\"\npeers = [{peers}]\nreplicas = {replicas}\n\
+         [cluster]\nname = \"bench\"\nlisten = \"{cluster}\"\npeers = [{peers}]\n\
          [[listener]]\nname = \"tcp\"\nkind = \"mqtt\"\nbind = \"{mqtt}\"\n\
          [auth]\nanonymous = true\n[admin]\nbind = \"{admin}\"\n[limits]\n{limits}\n",
         dir = dir.display(),
         peers = peers.join(", "),
-        replicas = ports.len(),
     )
 }
 

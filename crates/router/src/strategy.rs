@@ -25,7 +25,7 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// Returns the name of this strategy in the configuration and in a shard's log.
+    /// Returns the name of this strategy in a shard's log, and in the settings that nodes compare.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -14,7 +14,7 @@ const KEYS: usize = 10;
 const CONFIGURATION: &str = r#"
 [mqtt]
 shared_strategy = "publisher"
-shared_strategy_by_group = ["topics topic", "any turns"]
+shared_strategy_by_group = ["topics topic", "any round_robin"]
 "#;
 
 #[tokio::test]

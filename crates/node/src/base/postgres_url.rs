@@ -223,11 +223,8 @@ impl PostgresUrl {
         if let Some(interval) = parameters.duration("keepalives_interval", Duration::from_secs)? {
             config.keepalives_interval(interval);
         }
-        // The second name is not libpq's, but version 0.2.0 accepts it.
-        for name in ["keepalives_count", "keepalives_retries"] {
-            if let Some(count @ 1..) = parameters.number::<u32>(name)? {
-                config.keepalives_retries(count);
-            }
+        if let Some(count @ 1..) = parameters.number::<u32>("keepalives_count")? {
+            config.keepalives_retries(count);
         }
         if let Some(timeout) = parameters.duration("tcp_user_timeout", Duration::from_millis)? {
             config.tcp_user_timeout(timeout);

@@ -12,9 +12,8 @@ pub(super) enum DurationError {
 }
 
 /// Parses a duration into seconds, saturating at `u32::MAX`. Unlike the configuration file, the
-/// command line also accepts a number without a unit (seconds) and a leading `+`.
+/// command line also accepts a number without a unit (seconds).
 pub(super) fn seconds(text: &str) -> Result<u32, DurationError> {
-    let text = text.strip_prefix('+').unwrap_or(text);
     let has_unit = !text.bytes().all(|byte| byte.is_ascii_digit());
     let unit = if has_unit { "" } else { "s" };
     let duration = parse_duration(&format!("{text}{unit}")).ok_or(DurationError::Syntax)?;
@@ -36,15 +35,13 @@ mod tests {
     }
 
     #[test]
-    fn values_of_earlier_releases_keep_their_meaning() {
+    fn a_number_is_in_seconds_and_saturates() {
         for (text, expected) in [
             ("60s", 60),
             ("2m", 120),
             ("5", 5),
             ("0", 0),
             ("007", 7),
-            ("+5", 5),
-            ("+2m", 120),
             ("4294967295", u32::MAX),
             ("4294967295m", u32::MAX),
         ] {
@@ -54,7 +51,7 @@ mod tests {
 
     #[test]
     fn invalid_durations_are_rejected() {
-        for text in ["", "+", "s", "-1", "++1", "1.5s", "1 s", "1h30m", "1w"] {
+        for text in ["", "+", "s", "-1", "+1", "1.5s", "1 s", "1h30m", "1w"] {
             assert_eq!(seconds(text), Err(DurationError::Syntax), "{text}");
         }
         assert_eq!(seconds("500ms"), Err(DurationError::Fractional));

@@ -31,8 +31,6 @@ pub(crate) struct ClusterConfig {
     pub(crate) shards: u16,
     /// True if `shards` is unset, in which case the node adopts the cluster's shard count.
     pub(crate) adopts_shards: bool,
-    /// `replicas`, 1..7: accepted but ignored. Every node has a replica of every shard.
-    pub(crate) replicas: u8,
     /// `heartbeat`, 1ms..1m: the interval between Raft heartbeats. Default 100ms, which is cheap
     /// and a tenth of the maximum election timeout.
     pub(crate) heartbeat: Duration,
@@ -202,7 +200,6 @@ fn keys(section: &mut Section<'_>) -> ClusterConfig {
         }),
         shards: section.integer("shards", 1, 1..=256),
         adopts_shards: false,
-        replicas: section.integer("replicas", 3, 1..=7),
         heartbeat: section.duration("heartbeat", ms(100), TIMEOUT_MIN..=Duration::from_mins(1)),
         election_timeout: election_timeout(section),
         lease: section.duration("lease", ms(1_000), timeouts.clone()),

@@ -71,7 +71,6 @@ const INVALID_FILES: &[&str] = &[
     "[node]\nid = 1\n[cluster]\npeers = [\"1@a:7400\", \"1@b:7400\", \"3@c:7400\"]",
     "[node]\nid = 1\n[cluster]\npeers = [\"1@a\", \"2@b:7400\", \"3@c:7400\"]",
     "[cluster]\nshards = 0",
-    "[cluster]\nreplicas = 0",
     "[cluster]\nelection_timeout = \"500ms\"",
     "[cluster]\nelection_timeout = [\"1000ms\", \"500ms\"]",
     "[cluster]\nheartbeat = \"600ms\"",

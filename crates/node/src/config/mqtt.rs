@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use codec::{Limits, Qos, TopicName, Utf8};
+use codec::{Limits, Qos, ShareName, TopicName, Utf8};
 use router::{Strategies, Strategy};
 
 use super::error::ValueError;
-use super::reader::{Reader, Section, show_list};
-use super::value::{Table, quote};
+use super::reader::{Reader, Section};
+use super::value::Table;
 
 /// `[mqtt]`: protocol features and limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,8 +38,8 @@ pub(crate) struct MqttConfig {
     /// `shared_subscriptions`. Default true. If false, `$share/…` filters are rejected (0x9E).
     pub(crate) shared_subscriptions: bool,
     /// `shared_strategy`, with overrides in `shared_strategy_by_group`: selects the member of a
-    /// shared subscription that receives a message. Default `round_robin` (an alias of `turns`),
-    /// which balances the load regardless of publisher and topic.
+    /// shared subscription that receives a message. Default `round_robin`, which balances
+    /// the load regardless of publisher and topic.
     pub(crate) shared_strategies: Strategies,
     /// `shared_grace`: how long an offline member of a shared subscription keeps its messages. Default
     /// 5 s.
@@ -190,34 +190,29 @@ fn response_information(section: &mut Section<'_>) -> Option<String> {
     )
 }
 
-/// Reads the shared subscription strategies. They are printed under their canonical names, so
-/// switching to an alias does not count as a configuration change.
+/// Reads the shared subscription strategies.
 fn shared_strategies(section: &mut Section<'_>) -> Strategies {
-    const STRATEGY: &str = "one of \"round_robin\" (or \"turns\"), \"publisher\", \"topic\"";
-    const OVERRIDE: &str = "a group name without $share/ followed by round_robin (or turns), \
-                            publisher or topic, such as \"orders topic\"";
-    let round_robin = (Strategy::Turns, Strategy::Turns.name());
-    let default = section.parsed("shared_strategy", round_robin, STRATEGY, |name| {
-        Strategy::named(canonical_strategy(name))
-    });
-    section.print_last_as(quote(default.name()));
+    const STRATEGIES: [(&str, Strategy); 3] = [
+        ("round_robin", Strategy::Turns),
+        ("publisher", Strategy::Publisher),
+        ("topic", Strategy::Topic),
+    ];
+    const OVERRIDE: &str = "a group name without $share/ followed by round_robin, publisher or \
+                            topic, such as \"orders topic\"";
+    let parse_override = |text: &str| {
+        let (group, name) = text.trim().rsplit_once(' ')?;
+        let (_, strategy) = STRATEGIES.into_iter().find(|(known, _)| *known == name)?;
+        Some((ShareName::try_from(group).ok()?, strategy))
+    };
+    let default = section.choice(
+        "shared_strategy",
+        "round_robin",
+        &STRATEGIES,
+        Strategy::Turns,
+    );
     let overrides = section.list("shared_strategy_by_group", (Vec::new(), &[]), |text| {
-        let invalid = || ValueError::entry(text, OVERRIDE);
-        let (group, name) = text.trim().rsplit_once(' ').ok_or_else(invalid)?;
-        let canonical = format!("{group} {}", canonical_strategy(name));
-        let parsed = Strategies::parse_exception(&canonical).ok_or_else(invalid)?;
-        Ok((canonical, parsed))
+        parse_override(text).ok_or_else(|| ValueError::entry(text, OVERRIDE))
     });
-    let (printed, by_name): (Vec<String>, _) = overrides.into_iter().unzip();
-    section.print_last_as(show_list(&printed));
+    let by_name = overrides.into_iter().collect();
     Strategies { default, by_name }
-}
-
-/// Resolves the alias `round_robin`. It exists only in the configuration: the Raft log keeps
-/// `turns`, which older releases can read.
-fn canonical_strategy(name: &str) -> &str {
-    match name {
-        "round_robin" => Strategy::Turns.name(),
-        _ => name,
-    }
 }

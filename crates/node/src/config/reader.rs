@@ -285,13 +285,6 @@ impl Section<'_> {
         })
     }
 
-    /// Replaces the printed value of the key that was read last. `value` is TOML.
-    pub(super) fn print_last_as(&mut self, value: String) {
-        if let Some(entry) = self.reader.entries.last_mut() {
-            entry.value = value;
-        }
-    }
-
     /// Reads one of a fixed set of strings.
     pub(super) fn choice<T: Clone>(
         &mut self,
@@ -385,7 +378,7 @@ impl Section<'_> {
 }
 
 /// Formats strings as a TOML array.
-pub(super) fn show_list(texts: &[impl AsRef<str>]) -> String {
+fn show_list(texts: &[impl AsRef<str>]) -> String {
     let quoted: Vec<String> = texts.iter().map(|text| quote(text.as_ref())).collect();
     format!("[{}]", quoted.join(", "))
 }

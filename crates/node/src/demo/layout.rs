@@ -176,7 +176,6 @@ fn configuration(arguments: &DemoArguments, dir: &Path, id: u8) -> String {
          name = \"holdfast-demo\"\n\
          listen = \"127.0.0.1:{cluster}\"\n\
          peers = [{peers}]\n\
-         replicas = {replicas}\n\
          \n\
          [[listener]]\n\
          name = \"tcp\"\n\
@@ -190,7 +189,6 @@ fn configuration(arguments: &DemoArguments, dir: &Path, id: u8) -> String {
          format = \"text\"\n",
         cluster = port(arguments.cluster_port, id),
         peers = peers.join(", "),
-        replicas = arguments.nodes,
         mqtt = port(arguments.mqtt_port, id),
         admin = port(arguments.admin_port, id),
     )

@@ -12,7 +12,7 @@ fn a_member_knows_its_peers_and_its_own_address() {
         config.cluster.election_timeout,
         (Duration::from_millis(500), Duration::from_secs(1))
     );
-    assert_eq!((config.cluster.shards, config.cluster.replicas), (1, 3));
+    assert_eq!(config.cluster.shards, 1);
 }
 
 #[test]

@@ -147,7 +147,7 @@ fn external_services_require_http_urls() {
 }
 
 #[test]
-fn round_robin_is_an_alias_of_turns() {
+fn round_robin_is_replicated_under_its_stored_name() {
     let file = |name: &str| {
         format!(
             "[mqtt]\nshared_strategy = \"{name}\"\nshared_strategy_by_group = [\"a {name}\", \"round_robin topic\"]\n"
@@ -168,7 +168,6 @@ fn round_robin_is_an_alias_of_turns() {
         ),
     ];
     for loaded in [
-        load(&file("turns"), &[], &[]),
         load(&file("round_robin"), &[], &[]),
         load(&file("publisher"), &variables, &[]),
         load(&file("publisher"), &[], &flags),
@@ -177,8 +176,11 @@ fn round_robin_is_an_alias_of_turns() {
         let replicated = loaded.config.mqtt.shared_strategies.to_string();
         assert_eq!(replicated, "turns/a turns/round_robin topic");
         let printed = as_json(&loaded.entries, Printed::Written);
-        assert_eq!(printed[0]["value"], "\"turns\"");
-        assert_eq!(printed[1]["value"], "[\"a turns\", \"round_robin topic\"]");
+        assert_eq!(printed[0]["value"], "\"round_robin\"");
+        assert_eq!(
+            printed[1]["value"],
+            "[\"a round_robin\", \"round_robin topic\"]"
+        );
     }
 }
 
@@ -186,6 +188,7 @@ fn round_robin_is_an_alias_of_turns() {
 fn an_unknown_shared_strategy_is_rejected() {
     for line in [
         "shared_strategy = \"random\"",
+        "shared_strategy = \"turns\"",
         "shared_strategy_by_group = [\"a random\"]",
         "shared_strategy_by_group = [\"round_robin\"]",
     ] {
