@@ -11,9 +11,6 @@ use super::record::{Qos2Use, Record};
 use super::remote::Remote;
 use super::{Attempts, BridgeTask};
 
-/// From this cluster version on, every node that can run a bridge keeps its [`Qos2Use`] current.
-const VERSION_WITH_QOS_2_USE: u32 = 9;
-
 impl BridgeTask {
     /// Records whether this connection forwards below QoS 2, after releasing what earlier connections
     /// may have sent at QoS 2. The local session must be open, so that its replica is current.
@@ -30,7 +27,7 @@ impl BridgeTask {
         };
         let may_have_handshakes =
             earlier != Qos2Use::Off && !is_new && remote.link.connack.session_present;
-        let mut current = if remote.limits(&self.bridge).max_qos < Qos::ExactlyOnce {
+        let current = if remote.limits(&self.bridge).max_qos < Qos::ExactlyOnce {
             Qos2Use::Off
         } else if may_have_handshakes {
             earlier
@@ -47,10 +44,6 @@ impl BridgeTask {
             }
         }
         attempts.is_below_qos_2 = current == Qos2Use::Off;
-        // A node of version 0.2.0 could still run the bridge at QoS 2, and would not record that.
-        if current == Qos2Use::Off && self.broker.cluster.version() < VERSION_WITH_QOS_2_USE {
-            current = Qos2Use::Possible;
-        }
         Record::set_qos_2(&self.broker, &self.bridge, current).await
     }
 

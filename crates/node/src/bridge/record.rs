@@ -25,8 +25,6 @@ pub(super) struct Record {
     has_unique_id: bool,
     /// The filters that may be subscribed at the remote broker, oldest first.
     pub(super) filters: Vec<String>,
-    /// Version 0.2.0 removes this field or leaves it unchanged, so the value is never `Off` while a
-    /// rollback is possible.
     pub(super) qos_2: Qos2Use,
 }
 
