@@ -51,13 +51,14 @@ mod tests {
     #[test]
     fn different_periods_are_aligned() {
         let ms = Duration::from_millis;
-        let slow = next(ms(2_000));
+        let before = Instant::now();
         let mut fast = next(ms(50));
+        let slow = next(ms(2_000));
         while fast < slow {
             fast += ms(50);
         }
         assert_eq!(fast, slow);
-        assert!(slow > Instant::now());
+        assert!(slow > before);
     }
 
     #[test]

@@ -61,15 +61,68 @@ impl Connection {
     /// extended while a large packet arrives fast enough, because the client cannot send PINGREQ in
     /// the middle of it.
     pub(super) fn keep_alive_deadline(&self) -> Instant {
-        let keep_alive_s = u64::from(self.client.keep_alive_s);
+        let activity = Activity {
+            last_packet: self.wire.last_packet,
+            last_bytes: self.wire.last_bytes,
+            unfinished_bytes: self.wire.input.len(),
+        };
+        activity
+            .deadline(self.client.keep_alive_s)
+            .unwrap_or_else(|| Instant::now() + NO_DEADLINE)
+    }
+}
+
+/// What a client has sent most recently.
+#[derive(Clone, Copy, Debug)]
+struct Activity {
+    last_packet: Instant,
+    last_bytes: Instant,
+    /// The bytes received since the last complete packet.
+    unfinished_bytes: usize,
+}
+
+impl Activity {
+    /// Returns when the keep alive times out, or `None` if it is disabled.
+    fn deadline(self, keep_alive_s: u16) -> Option<Instant> {
         if keep_alive_s == 0 {
-            return Instant::now() + NO_DEADLINE;
+            return None;
         }
-        let idle_timeout = Duration::from_millis(keep_alive_s.saturating_mul(1500));
-        let unfinished = u64::try_from(self.wire.input.len()).unwrap_or(u64::MAX);
+        let idle_timeout = Duration::from_millis(u64::from(keep_alive_s).saturating_mul(1500));
+        let unfinished = u64::try_from(self.unfinished_bytes).unwrap_or(u64::MAX);
         let earned =
             Duration::from_millis(unfinished.saturating_mul(1000) / PACKET_BYTES_PER_S_MIN);
-        let since = self.wire.last_bytes.min(self.wire.last_packet + earned);
-        since.max(self.wire.last_packet) + idle_timeout
+        let since = self.last_bytes.min(self.last_packet + earned);
+        Some(since.max(self.last_packet) + idle_timeout)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the milliseconds from the last packet to the deadline.
+    fn timeout_ms(keep_alive_s: u16, unfinished_bytes: usize, bytes_after_s: u64) -> Option<u128> {
+        let last_packet = Instant::now();
+        let activity = Activity {
+            last_packet,
+            last_bytes: last_packet + Duration::from_secs(bytes_after_s),
+            unfinished_bytes,
+        };
+        Some((activity.deadline(keep_alive_s)? - last_packet).as_millis())
+    }
+
+    /// [MQTT-3.1.2-22]
+    #[test]
+    fn a_silent_client_times_out_after_one_and_a_half_keep_alives() {
+        assert_eq!(timeout_ms(0, 0, 0), None);
+        assert_eq!(timeout_ms(1, 0, 0), Some(1_500));
+        assert_eq!(timeout_ms(u16::MAX, 0, 0), Some(98_302_500));
+    }
+
+    #[test]
+    fn an_unfinished_packet_extends_the_timeout_while_it_arrives_fast_enough() {
+        assert_eq!(timeout_ms(2, 1_280, 10), Some(13_000));
+        assert_eq!(timeout_ms(2, 128, 10), Some(4_000), "it arrives too slowly");
+        assert_eq!(timeout_ms(2, 20_000, 0), Some(3_000), "it has stopped");
     }
 }

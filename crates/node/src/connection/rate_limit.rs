@@ -200,4 +200,22 @@ mod tests {
         assert_eq!(rates.paused_until(puback, now), None);
         assert_eq!(rates.paused_until(None, now), None);
     }
+
+    #[test]
+    fn five_seconds_worth_of_bytes_are_read_in_four_seconds() {
+        let start = Instant::now() + 10 * SECOND;
+        let mut limits = crate::config::Config::default().limits;
+        limits.byte_rate = 20_000;
+        let mut rates = ClientRates::new(&limits, start).unwrap();
+        let (mut now, mut read) = (start, 0);
+        while read < 5 * limits.byte_rate {
+            now = rates.paused_until(None, now).unwrap_or(now);
+            let bucket = rates.bytes.as_mut().unwrap();
+            let available = bucket.available(now);
+            assert!(available >= limits.byte_rate / SLICES_PER_SECOND);
+            bucket.take(available);
+            read += available;
+        }
+        assert_eq!(now - start, 4 * SECOND);
+    }
 }
