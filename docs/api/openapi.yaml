@@ -560,7 +560,7 @@ paths:
       tags: [cluster]
       summary: Get a node's counters for the last 15 minutes
       description: |-
-        Message counters are totals since the node started. A node of a release that keeps no history returns its status report instead.
+        Message counters are totals since the node started.
         Requires the `viewer` role.
       parameters:
         - $ref: '#/components/parameters/node_id'

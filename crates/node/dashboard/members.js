@@ -94,7 +94,7 @@ export function Members({ state, role }) {
     node.id,
     node.address,
     // `removed` is the last stage of leaving: the node no longer counts toward the quorum.
-    node.membership === "removed" ? "leaving" : displayName(node.membership ?? ""),
+    node.membership === "removed" ? "leaving" : displayName(node.membership),
     `${node.shards_voted_in} of ${plural(shards.length, "shard")}`,
     role === "admin" && nodes.length > 1 && remove(node),
   ]);

@@ -24,7 +24,7 @@ const LAG_WARNING_ENTRIES = 1000;
 
 const milliseconds = (value) => `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
 
-/** Counts the clients of a node, without sinks and bridges. A 0.2.0 node reports only the total. */
+/** Counts the clients of a node, without sinks and bridges. Its summary has only the total. */
 function clientsOf(node) {
   return node?.listeners?.reduce((sum, it) => sum + it.connections, 0) ?? node?.connections;
 }
@@ -205,11 +205,10 @@ export function Overview({ state, role }) {
   const range = RANGES.find(({ name }) => name === rangeName) ?? RANGES[0];
   const samples = useSamples(range);
   const connected = [...nodes.values()].reduce((sum, node) => sum + clientsOf(node), 0);
-  const sessions = Math.max(0, cluster.sessions - (cluster.internal_sessions ?? 0));
-  const disconnected =
-    cluster.sessions_disconnected - (cluster.internal_sessions_disconnected ?? 0);
+  const sessions = Math.max(0, cluster.sessions - cluster.internal_sessions);
+  const disconnected = cluster.sessions_disconnected - cluster.internal_sessions_disconnected;
   const queued = html`<a href="#/queues">${count(samples.at(-1)?.queued) || "–"}</a>`;
-  const retained = cluster.retained_messages - (cluster.retained_system_messages ?? 0);
+  const retained = cluster.retained_messages - cluster.retained_system_messages;
   const offline = html`<small class="muted">
     ${count(Math.max(0, disconnected))} offline
   </small>`;

@@ -76,9 +76,8 @@ function Preview({ preview, error }) {
   if (REJECTED.includes(error.status)) {
     return html`<${ErrorMessage} error=${error} />`;
   }
-  const reason = error.status === 404 ? "this node is of an earlier release" : error.message;
   return html`<p class="warn">
-    The effect is unknown (${reason.replace(/\.$/, "")}). Clients may gain access, or be
+    The effect is unknown (${error.message.replace(/\.$/, "")}). Clients may gain access, or be
     disconnected and lose subscriptions and queued messages.
   </p>`;
 }

@@ -2,10 +2,10 @@
 //!
 //! Nodes and CLIs of different releases talk to each other, so these rules apply:
 //!
-//! - Requests omit unset fields, so that earlier releases accept them. They reject unknown fields.
+//! - Requests omit unset fields, because a node of the previous release rejects unknown ones.
 //! - Responses ignore unknown fields. Types that one node relays for another keep them in `other`.
-//! - A field that an earlier release lacks is optional or has a default. A field that decides
-//!   success or an exit code is required.
+//! - A response field is optional or has a default only if this or the previous release can omit
+//!   it. A field that decides success or an exit code is required.
 //! - An enumerated value from a later release is parsed as `Unknown`, which never means success.
 //! - `Display` gives the human-readable form of a value, which may differ from its JSON spelling.
 //!

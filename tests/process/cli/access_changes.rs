@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use codec::{ProtocolVersion, Qos, ReasonCode};
 use serde_json::{Value, json};
-use testkit::{Cluster, ClusterOptions, ConnectOptions, wait_until};
+use testkit::{Cluster, ConnectOptions, wait_until};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::cli::commands::{Ran, ask, ask_json, run};
 use crate::harness::access::{Files, RELOADED, change, cluster, connected, reload, transient};
 use crate::harness::scene::{options, payloads, publish_all, publisher};
-use crate::upgrade::rolling_upgrade::VERSION_5;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const IN_TIME: Duration = Duration::from_secs(60);
@@ -293,59 +292,17 @@ async fn the_printed_command_undoes_a_change() {
     assert_eq!(users(&cluster).await, before);
 }
 
-async fn assert_import_changes_only_passwords(cluster: &Cluster) {
-    import(cluster, &[("ann", "old")]).await;
-    ask(cluster.admin(1), &["users", "groups", "ann", "guests"]).await;
-    import(cluster, &[("ann", "new"), ("bob", "b")]).await;
-    let expected =
-        json!([{ "name": "ann", "groups": ["guests"] }, { "name": "bob", "groups": [] }]);
-    assert_eq!(users(cluster).await, expected);
-    connected(cluster, 1, &transient("a", V5, ("ann", "new"))).await;
-}
-
 #[tokio::test]
 async fn replaced_users_keep_their_groups() {
     let name = "replaced_users_keep_their_groups";
     let cluster = cluster(name, 1, "anonymous = false\n".to_owned()).await;
-    assert_import_changes_only_passwords(&cluster).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn access_changes_are_safe_on_a_node_of_the_previous_release() {
-    let name = "access_changes_are_safe_on_a_node_of_the_previous_release";
-    let Some(binary) = VERSION_5.binary(name) else {
-        return;
-    };
-    let options = ClusterOptions {
-        binary,
-        nodes: 1,
-        ..options()
-    };
-    let cluster = Cluster::start(name, options).await;
-    wait_until("the cluster can store users", IN_TIME, async || {
-        let status = ask_json(cluster.admin(1), &["upgrade", "status"]).await;
-        status["version"]["active"] == 5
-    })
-    .await;
-    assert_import_changes_only_passwords(&cluster).await;
-    let removed = in_script(&cluster, "users remove bob").await;
-    assert_ran(&removed, 0, &["does not report other ways to log in"]);
-
-    let dry_run = in_script(&cluster, &format!("{FIRST_RULE} --dry-run")).await;
-    assert_ran(&dry_run, 1, &["cannot preview"]);
-    let declined = on_terminal(&cluster, FIRST_RULE, "n\n").await;
-    assert_ran(
-        &declined,
-        1,
-        &["effect is unknown", "first ACL rule", PROMPT],
-    );
-    assert_eq!(rules(&cluster).await, json!([]));
-    assert_ran(
-        &on_terminal(&cluster, FIRST_RULE, "y\n").await,
-        0,
-        &[PROMPT],
-    );
+    import(&cluster, &[("ann", "old")]).await;
+    ask(cluster.admin(1), &["users", "groups", "ann", "guests"]).await;
+    import(&cluster, &[("ann", "new"), ("bob", "b")]).await;
+    let expected =
+        json!([{ "name": "ann", "groups": ["guests"] }, { "name": "bob", "groups": [] }]);
+    assert_eq!(users(&cluster).await, expected);
+    connected(&cluster, 1, &transient("a", V5, ("ann", "new"))).await;
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ async fn a_bulk_purge_keeps_declared_groups_and_bridge_backlogs() {
     .await;
     assert_eq!(with_backlog(&cluster, "").await, [GROUP, BRIDGE, "old"]);
 
-    // The commands of earlier releases delete whatever the node lists.
+    // The command deletes whatever the node lists.
     let listed = with_backlog(&cluster, "filter=client=*").await;
     for filter in ["connected=false", "client=*"] {
         let kicked = ask_json(admin, &["sessions", "kick", "--filter", filter, "--purge"]).await;

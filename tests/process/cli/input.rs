@@ -1,4 +1,4 @@
-//! Commands with mistaken or large input, and the commands of earlier releases.
+//! Commands with mistaken or large input, and the commands of the previous release.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::harness::access::Files;
 use crate::harness::exchange::Sent;
 use crate::harness::operator::command;
 use crate::harness::scene::{options, publisher, sharded};
-use crate::upgrade::rolling_upgrade::{PREVIOUS, Release, VERSION_5, VERSION_6, VERSION_7};
+use crate::upgrade::rolling_upgrade::PREVIOUS;
 
 #[tokio::test]
 async fn an_acl_topic_that_matches_nothing_gets_a_warning() {
@@ -144,20 +144,8 @@ async fn retained_messages_are_deleted_in_batches() {
 #[tokio::test]
 #[ignore = "make test-upgrade"]
 async fn the_previous_cli_stores_a_backup() {
-    use_released_cli("the_previous_cli_stores_a_backup", PREVIOUS).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn older_clis_store_a_backup_or_are_told_to_upgrade() {
-    let name = "older_clis_store_a_backup_or_are_told_to_upgrade";
-    for release in [VERSION_5, VERSION_6, VERSION_7] {
-        use_released_cli(name, release).await;
-    }
-}
-
-async fn use_released_cli(name: &'static str, release: Release) {
-    let Some(binary) = release.binary(name) else {
+    let name = "the_previous_cli_stores_a_backup";
+    let Some(binary) = PREVIOUS.binary(name) else {
         return;
     };
     let cluster = Cluster::start(name, options()).await;
@@ -193,15 +181,6 @@ async fn use_released_cli(name: &'static str, release: Release) {
         assert!(is_success, "{words}: {error}");
     }
     let (is_success, error) = run(&["backup", "create", file.to_str().unwrap()]).await;
-    let reason = match release {
-        VERSION_5 => "upgrade it",
-        _ => {
-            assert!(is_success && file.exists(), "{error}");
-            assert!(last_success().await > 1.0);
-            return;
-        }
-    };
-    assert!(!is_success && error.contains(reason), "{error}");
-    assert!(!file.exists());
-    assert!(last_success().await < 1.0);
+    assert!(is_success && file.exists(), "{error}");
+    assert!(last_success().await > 1.0);
 }

@@ -274,10 +274,10 @@ async fn a_client_that_does_not_confirm_counts_if_it_stays_to_the_end() {
 }
 
 /// Runs `backup create -` against a server that sends one response and then closes its port.
-async fn create_from(headers: &str, length: usize, body: &[u8]) -> Output {
+async fn create_from(length: usize, body: &[u8]) -> Output {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let head = format!("HTTP/1.1 200 OK\r\n{headers}content-length: {length}\r\n\r\n");
+    let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n");
     let response = [head.as_bytes(), body].concat();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -296,8 +296,8 @@ async fn create_from(headers: &str, length: usize, body: &[u8]) -> Output {
 }
 
 #[tokio::test]
-async fn the_stream_is_verified_and_confirmed_only_to_a_node_that_expects_it() {
-    let name = "the_stream_is_verified_and_confirmed_only_to_a_node_that_expects_it";
+async fn the_stream_is_verified_and_a_failed_confirmation_is_only_a_warning() {
+    let name = "the_stream_is_verified_and_a_failed_confirmation_is_only_a_warning";
     let cluster = single_node(name).await;
     let scratch = tempfile::tempdir().unwrap();
     let file = scratch.path().join("saved");
@@ -309,22 +309,13 @@ async fn the_stream_is_verified_and_confirmed_only_to_a_node_that_expects_it() {
     let backup = fs::read(file).unwrap();
     let length = backup.len();
 
-    let earlier_release = create_from("", length, &backup).await;
-    assert_exit(&earlier_release, 0, "ok: wrote a backup");
-    assert!(!String::from_utf8_lossy(&earlier_release.stderr).contains("warning"));
-    assert_eq!(earlier_release.stdout, backup);
-
-    let applied = "preference-applied: explicit-confirmation\r\n";
-    let unconfirmed = create_from(applied, length, &backup).await;
+    let unconfirmed = create_from(length, &backup).await;
     assert_exit(&unconfirmed, 0, "metric was not updated");
+    assert_eq!(unconfirmed.stdout, backup);
 
-    let cut = create_from(applied, length, &backup[..length - 1]).await;
+    let cut = create_from(length, &backup[..length - 1]).await;
     assert_exit(&cut, 1, "the response ended early");
     let mut flipped = backup.clone();
     flipped[length - 1] ^= 1;
-    assert_exit(
-        &create_from(applied, length, &flipped).await,
-        1,
-        "invalid backup",
-    );
+    assert_exit(&create_from(length, &flipped).await, 1, "invalid backup");
 }

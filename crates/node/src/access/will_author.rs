@@ -49,8 +49,8 @@ enum Method {
         is_granted: bool,
         has_rules: bool,
     },
-    /// `credential` identifies the key's entry, and `key` the key itself. Earlier releases store and
-    /// check only the first.
+    /// `credential` identifies the key's entry, and `key` the key itself. Wills of earlier releases
+    /// have only the first.
     Token {
         credential: Option<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -223,7 +223,7 @@ fn node_alerts(node: u16, report: &Node, voters: &Voters) -> Vec<Alert> {
         let detail = format!("Client {client_id} on node {node} has a backlog but receives nothing, although its window is free or its input is paused");
         critical(AlertName::DeliveryStalled, Some(node), detail)
     }));
-    let losses = report.losses.iter().flatten();
+    let losses = report.losses.iter();
     alerts.extend(losses.map(|client| loss_alert(node, client)));
     alerts
 }
@@ -279,8 +279,7 @@ fn check_alerts(node: u16, check: &str, reason: &str) -> Vec<Alert> {
 
 fn disk_alert(node: u16, disk: &Disk) -> Option<Alert> {
     let (free, total) = (disk.free_bytes, disk.total_bytes);
-    let limit = disk.limit_bytes.unwrap_or(0);
-    let severity = if free < limit.saturating_mul(DISK_LIMIT_FACTOR) {
+    let severity = if free < disk.limit_bytes.saturating_mul(DISK_LIMIT_FACTOR) {
         Severity::Critical
     } else if free < total / DISK_FREE_DIVISOR {
         Severity::Warning
@@ -417,7 +416,7 @@ mod tests {
         let changes = json!({
             "checks": [check("lease", "2 of 3 nodes are unreachable")],
             "quorum_critical": "only 1 of 3 nodes would remain",
-            "disk": { "free_bytes": 4 * GIB, "total_bytes": 100 * GIB },
+            "disk": { "free_bytes": 4 * GIB, "total_bytes": 100 * GIB, "limit_bytes": GIB },
             "shards": [replica_with(json!({ "lag_entries": { "2": 100_001, "3": 1 } }))],
             "losses": [{ "client_id": "old", "dropped": 7, "refused": 0 }],
         });

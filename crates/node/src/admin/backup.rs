@@ -47,8 +47,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// can absorb a whole backup, so a client whose write fails needs this time to disconnect.
 const DISCONNECT_GRACE: Duration = Duration::from_millis(500);
 
-/// The preference (RFC 7240) of a client that confirms its backup. It is a header because earlier
-/// releases reject unknown parameters and fields.
+/// The preference (RFC 7240) of a client that confirms its backup.
 pub(crate) const EXPLICIT_CONFIRMATION: &str = "explicit-confirmation";
 
 /// The event that makes a backup count as successful.
@@ -81,12 +80,6 @@ pub(super) async fn backup(
 ) -> Result<Response, Problem> {
     let broker = Arc::clone(&state.queries()?.broker);
     let success = Success::requested(&headers);
-    if success == Success::Downloaded && is_outdated_cli(&headers) {
-        return Err(Problem::conflict(
-            "this holdfast command is too old to verify the backups of this cluster: upgrade it \
-             (any other program based on ureq must send its own User-Agent)",
-        ));
-    }
     let Ok(permit) = Arc::clone(&state.backups).try_acquire_owned() else {
         let detail = "a backup is already in progress on this node: wait for it to finish, or use \
                       another node";
@@ -125,13 +118,6 @@ pub(super) async fn backup(
         response.headers_mut().insert("preference-applied", applied);
     }
     Ok(response)
-}
-
-/// Returns whether a request without a preference comes from a CLI that would delete the backup as
-/// damaged. That CLI is known only by the default User-Agent of its HTTP library.
-fn is_outdated_cli(headers: &HeaderMap) -> bool {
-    let agent = headers.get(header::USER_AGENT);
-    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"ureq/3."))
 }
 
 /// Handles `POST /backup/confirm`. Any node accepts it: behind a load balancer it may reach a

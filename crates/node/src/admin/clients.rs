@@ -348,7 +348,7 @@ fn describe(shard: ShardId, view: &SessionView, connections: &Connections) -> Cl
         shard: shard.0,
         session: view.stored.as_ref().map(Session::from),
         connection: connection.map(clients::Connection::from),
-        losses: Some(losses_of(view, connection)),
+        losses: losses_of(view, connection),
     }
 }
 
@@ -356,7 +356,6 @@ fn describe(shard: ShardId, view: &SessionView, connections: &Connections) -> Cl
 /// node that holds its connection, which observes the rest.
 pub(super) fn losses_of(view: &SessionView, connection: Option<&Connection>) -> Losses {
     let mut losses = losses::of_client(view.client_id.as_str());
-    // Nodes of earlier releases do not report losses.
     if let Some(remote) = connection.and_then(|connection| connection.losses.clone()) {
         losses.merge(remote);
     }

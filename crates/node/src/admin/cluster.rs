@@ -49,7 +49,7 @@ pub(super) async fn cluster(
         broken_links: broken_links(queries),
         asked: broker.cluster.node.0,
         has_quorum: broker.cluster.liveness.lease.is_held(),
-        failures_tolerated: Some(tolerance.failures_tolerated()),
+        failures_tolerated: tolerance.failures_tolerated(),
         critical_nodes: tolerance.critical_nodes().map(|node| node.0).collect(),
         risks: stalled_nodes(&nodes)
             .chain(risks(&nodes).into_iter().map(|(_, risk)| risk))
@@ -59,16 +59,16 @@ pub(super) async fn cluster(
             .iter()
             .map(|(node, status)| node_summary(queries, *node, status))
             .collect(),
-        version: Some(upgrade::version(&broker.cluster).report()),
+        version: upgrade::version(&broker.cluster).report(),
         history: member_events(queries),
         shards: shard_summaries(queries),
         sessions: stored.sessions,
         sessions_disconnected: stored.disconnected,
-        internal_sessions: Some(internal.sessions),
-        internal_sessions_disconnected: Some(internal.disconnected),
+        internal_sessions: internal.sessions,
+        internal_sessions_disconnected: internal.disconnected,
         stored_subscriptions: stored.subscriptions,
         retained_messages: stored.retained,
-        retained_system_messages: Some(super::topic_tree::system_messages(broker)),
+        retained_system_messages: super::topic_tree::system_messages(broker),
         incomplete: unreachable_nodes(&nodes),
     })
 }
@@ -343,7 +343,7 @@ fn shard_summaries(queries: &Queries) -> Vec<ShardSummary> {
 
 /// Combines a node's report on its replica with the result of the last comparison.
 fn replica(node: NodeId, status: &ReplicaStatus, result: Option<ComparisonResult>) -> Replica {
-    let checked = match (status.last_hash(), result) {
+    let checked = match (&status.checked, result) {
         (Some(last), Some(result)) => Some(Comparison {
             index: last.index,
             hash: last.hash.clone(),
@@ -385,12 +385,12 @@ fn node_summary(queries: &Queries, node: NodeId, status: &NodeStatus) -> NodeSum
         ),
         answers: state != NodeState::NoAnswer,
         ready: state == NodeState::Ready,
-        state: Some(state),
+        state,
         reason,
         drain: report.map(|report| report.drain.clone()),
-        membership: Some(membership(broker.cluster.members().members.get(&node))),
-        shards_voted_in: Some(broker.cluster.shards.voted_in(node)),
-        replica: Some(broker.cluster.shards.replica_of(node).to_string()),
+        membership: membership(broker.cluster.members().members.get(&node)),
+        shards_voted_in: broker.cluster.shards.voted_in(node),
+        replica: broker.cluster.shards.replica_of(node).to_string(),
         version: report.map(|report| report.version.clone()),
         revision: report.map(|report| report.revision.clone()),
         uptime_s: report.map(|report| report.uptime_s),
@@ -439,8 +439,7 @@ mod tests {
 
     #[test]
     fn a_replica_that_lags_behind_its_first_comparison_is_reported_as_reading() {
-        let status: ReplicaStatus =
-            serde_json::from_value(replica_with(json!({ "checked": null }))).unwrap();
+        let status: ReplicaStatus = serde_json::from_value(replica_with(json!({}))).unwrap();
         let checked = |result| json!(replica(NodeId(3), &status, result).checked);
         assert_eq!(
             checked(Some(ComparisonResult::Reading)),

@@ -66,7 +66,7 @@ struct HashState {
 
 impl From<&ReplicaStatus> for HashState {
     fn from(replica: &ReplicaStatus) -> Self {
-        let last = replica.last_hash();
+        let last = replica.checked.as_ref();
         Self {
             applied: replica.applied_index,
             index: last.map_or(0, |last| last.index),

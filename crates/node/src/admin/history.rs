@@ -74,7 +74,7 @@ pub(super) fn counters(broker: &Broker) -> Counters {
         messages_received: SUMS.publishes_received.get(),
         messages_sent: SUMS.publishes_sent.get().saturating_sub(sent_internally),
         messages_dropped: SUMS.messages_dropped.get(),
-        latencies: Some(Latencies::of_this_node()),
+        latencies: Latencies::of_this_node(),
         queued_by_shard: gauges::queued_by_shard(),
     }
 }
@@ -113,11 +113,11 @@ async fn poll(queries: &Queries) -> BTreeMap<NodeId, Counters> {
     join_all(polls).await.into_iter().flatten().collect()
 }
 
-/// Fetches the samples of the peer that has run longest, among those whose release keeps any.
+/// Fetches the samples of the peer that has run longest.
 async fn inherit(queries: &Queries, nodes: &BTreeMap<NodeId, Counters>) -> Option<Samples> {
     let (oldest, _) = nodes
         .iter()
-        .filter(|(node, it)| **node != queries.broker.cluster.node && it.latencies.is_some())
+        .filter(|(node, _)| **node != queries.broker.cluster.node)
         .max_by_key(|(_, it)| it.uptime_s)?;
     queries.cluster_history(*oldest).await.ok()
 }

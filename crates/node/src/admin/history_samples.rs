@@ -16,17 +16,15 @@ const COARSE_MAX: usize = 1_440;
 /// Completes a coarse sample. Half a round of tolerance keeps jitter from adding a round.
 const COARSE_DUE_MS: u64 = COARSE_EVERY_S * 1_000 - FINE_EVERY_S * 500;
 
-/// The totals of one node. A 0.2.0 node sends its status report instead, so the names are those of
-/// the report, which lacks the last two fields.
+/// The totals of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Counters {
     pub(super) uptime_s: u64,
     pub(super) connections: u64,
     pub(super) messages_received: u64,
     pub(super) messages_sent: u64,
     pub(super) messages_dropped: u64,
-    pub(super) latencies: Option<Latencies>,
+    pub(super) latencies: Latencies,
     pub(super) queued_by_shard: BTreeMap<u16, u64>,
 }
 
@@ -40,7 +38,6 @@ pub(super) struct Round {
 
 /// The fine and the coarse series, each with its oldest sample first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct Samples {
     pub(super) fine: VecDeque<ClusterSample>,
     pub(super) coarse: VecDeque<ClusterSample>,
@@ -108,9 +105,8 @@ impl Interval {
             add(&mut sample.received, |it| it.messages_received);
             add(&mut sample.sent, |it| it.messages_sent);
             add(&mut sample.dropped, |it| it.messages_dropped);
-            if let (Some(before), Some(now)) = (&before.latencies, &now.latencies) {
-                self.latencies.add_increase([before, now]);
-            }
+            self.latencies
+                .add_increase([&before.latencies, &now.latencies]);
         }
     }
 
@@ -134,10 +130,7 @@ fn push(series: &mut VecDeque<ClusterSample>, sample: ClusterSample, max: usize)
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::api::tests::node_with;
 
     /// Each node has ten connections, and has received one message per second of its uptime.
     fn round(number: u64, uptimes_s: &[u64]) -> Round {
@@ -185,13 +178,5 @@ mod tests {
         let mut samples = recorded(290..310);
         samples.prepend(recorded(0..300));
         assert_eq!(samples.fine, recorded(0..310).fine);
-    }
-
-    #[test]
-    fn the_status_report_of_an_earlier_release_serves_as_counters() {
-        let report = node_with(json!({ "connections": 7, "messages_sent": 9 }));
-        let counters: Counters = serde_json::from_value(json!(report)).unwrap();
-        assert_eq!((counters.connections, counters.messages_sent), (7, 9));
-        assert!(counters.latencies.is_none());
     }
 }

@@ -85,7 +85,7 @@ pub(super) async fn one(
         connected: view.holder.is_some(),
         node: view.holder.map(|holder| holder.node.0),
         stored: view.stored.as_ref().map(Session::from),
-        losses: Some(losses_of(&view, connection)),
+        losses: losses_of(&view, connection),
     })
 }
 

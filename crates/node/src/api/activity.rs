@@ -12,10 +12,8 @@ pub(crate) struct Rate {
     pub(crate) messages_per_s: u64,
     /// Payload bytes.
     pub(crate) bytes_per_s: u64,
-    /// The message rate at a finer resolution. Earlier releases omit them.
-    #[serde(default)]
+    /// The message rate at a finer resolution.
     messages_per_min: u64,
-    #[serde(default)]
     bytes_per_min: u64,
 }
 
@@ -64,7 +62,6 @@ pub(crate) struct Top {
     pub(crate) topics: Vec<TopicRate>,
     pub(crate) consumers: Vec<Consumer>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 
@@ -108,7 +105,6 @@ pub(crate) struct Consumer {
 pub(crate) struct Refusals {
     pub(crate) refusals: Vec<Refusal>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 
@@ -170,7 +166,6 @@ pub(crate) struct TopicPage {
     /// False if there were too many retained messages to count in time.
     pub(crate) is_exact: bool,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Alerts {
     pub(crate) alerts: Vec<Alert>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 

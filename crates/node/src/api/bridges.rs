@@ -12,7 +12,6 @@ use super::UnknownFields;
 pub(crate) struct Bridges {
     pub(crate) bridges: Vec<Bridge>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 

@@ -10,7 +10,6 @@ use super::sessions::Session;
 pub(crate) struct ClientPage {
     pub(crate) clients: Vec<Client>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
     /// Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,9 +31,7 @@ pub(crate) struct Client {
     pub(crate) session: Option<Session>,
     /// `None` if the client is offline or its node did not respond.
     pub(crate) connection: Option<Connection>,
-    /// Earlier releases do not report losses.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) losses: Option<Losses>,
+    pub(crate) losses: Losses,
 }
 
 /// The response to `GET /clients/{id}`.
@@ -45,7 +42,6 @@ pub(crate) struct ClientDetails {
     #[serde(flatten)]
     pub(crate) client: Client,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
     /// The most recent disconnection; null if no node has a record of it.
     pub(crate) last_end: Option<Disconnection>,
@@ -78,8 +74,7 @@ pub(crate) struct Disconnection {
     pub(crate) reason: String,
 }
 
-/// The lost messages of a client, as counted by the responding nodes since they started. Absent in
-/// earlier releases.
+/// The lost messages of a client, as counted by the responding nodes since they started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct Losses {

@@ -17,18 +17,15 @@ pub(crate) struct Cluster {
     /// without cluster IDs is migrated.
     pub(crate) cluster_id: Option<String>,
     /// Peers whose data directory holds a different history than that of the responding node.
-    #[serde(default)]
     pub(crate) history_conflicts: Vec<HistoryConflict>,
     /// Directions in which one running member cannot reach another.
-    #[serde(default)]
     pub(crate) broken_links: Vec<BrokenLink>,
     /// The node that served the request.
     pub(crate) asked: u16,
     /// Whether the node that served the request is in contact with a majority.
     pub(crate) has_quorum: bool,
-    /// How many more nodes can fail without an outage. Absent in earlier releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) failures_tolerated: Option<usize>,
+    /// How many more nodes can fail without an outage.
+    pub(crate) failures_tolerated: usize,
     /// The available nodes that must not be stopped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) critical_nodes: Vec<u16>,
@@ -39,11 +36,8 @@ pub(crate) struct Cluster {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) differing_settings: Vec<DifferingSetting>,
     pub(crate) nodes: Vec<NodeSummary>,
-    /// Earlier releases do not report the cluster version.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) version: Option<ClusterVersion>,
+    pub(crate) version: ClusterVersion,
     /// The last replacement or removal of each node, oldest first.
-    #[serde(default)]
     pub(crate) history: Vec<MemberEvent>,
     pub(crate) shards: Vec<ShardSummary>,
     pub(crate) sessions: u64,
@@ -51,17 +45,13 @@ pub(crate) struct Cluster {
     pub(crate) stored_subscriptions: u64,
     pub(crate) retained_messages: u64,
     /// The number of retained messages under `$SYS`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) retained_system_messages: Option<u64>,
+    pub(crate) retained_system_messages: u64,
     /// How many of `sessions` are the broker's own, such as those of groups, sinks and bridges. At
-    /// most 10,000 are counted. Absent in earlier releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) internal_sessions: Option<u64>,
+    /// most 10,000 are counted.
+    pub(crate) internal_sessions: u64,
     /// How many of `internal_sessions` have no connection.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) internal_sessions_disconnected: Option<u64>,
+    pub(crate) internal_sessions_disconnected: u64,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 
@@ -77,26 +67,18 @@ pub(crate) struct NodeSummary {
     /// Whether the node responded to the status request.
     pub(crate) answers: bool,
     pub(crate) ready: bool,
-    /// `idle` means that the node runs but does not participate in the cluster. Absent in earlier
-    /// releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) state: Option<NodeState>,
+    /// `idle` means that the node runs but does not participate in the cluster.
+    pub(crate) state: NodeState,
     /// Why the node is idle or not ready; otherwise empty.
-    #[serde(default)]
     pub(crate) reason: String,
     pub(crate) drain: Option<DrainStage>,
-    /// Absent in earlier releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) membership: Option<Membership>,
+    pub(crate) membership: Membership,
     /// The number of shards in which the node is a voter, which shows the progress of a join.
-    /// Absent in earlier releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) shards_voted_in: Option<usize>,
+    pub(crate) shards_voted_in: usize,
     /// The node's Raft ID. It initially equals the node ID, and changes when the disk is replaced.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) replica: Option<String>,
+    pub(crate) replica: String,
     pub(crate) version: Option<String>,
-    /// The commit that the node was built from, which tells releases apart.
+    /// The commit that the node was built from, which tells builds of one version apart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<String>,
     pub(crate) uptime_s: Option<u64>,

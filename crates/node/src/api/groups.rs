@@ -12,7 +12,6 @@ use super::UnknownFields;
 pub(crate) struct GroupPage {
     pub(crate) groups: Vec<Group>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,
@@ -28,8 +27,8 @@ pub(crate) struct Group {
     pub(crate) declared: Option<GroupLimits>,
     /// The messages that no member has acknowledged.
     pub(crate) messages: u64,
-    /// A counter that grows by one with each message that enters the queue. Absent in earlier
-    /// releases.
+    /// A counter that grows by one with each message that enters the queue. Absent if the group
+    /// has no queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) enqueued: Option<u64>,
     /// The age of the oldest stored message, at most the uptime of the responding node.
@@ -130,6 +129,5 @@ pub(crate) struct GroupChanged {
     /// Whether the group is declared now.
     pub(crate) declared: bool,
     /// The number of messages that were dropped, because the group had no member and has ended.
-    #[serde(default)]
     pub(crate) dropped: u64,
 }

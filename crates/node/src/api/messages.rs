@@ -122,7 +122,7 @@ pub(crate) struct Cleared {
     pub(crate) cleared: usize,
     /// Whether more messages match. If so, repeat the request.
     pub(crate) more: bool,
-    /// Pass it as `cursor` to continue. Earlier releases omit it.
+    /// Pass it as `cursor` to continue. Absent unless `more` is true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_cursor: Option<String>,
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use super::UnknownFields;
 use super::clients::Losses;
@@ -21,8 +21,7 @@ pub(crate) struct Node {
     /// The address at which peers reach the node.
     pub(crate) address: Option<String>,
     /// The port of `admin.bind`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) admin_port: Option<u16>,
+    pub(crate) admin_port: u16,
     pub(crate) version: String,
     pub(crate) revision: String,
     pub(crate) uptime_s: u64,
@@ -42,25 +41,19 @@ pub(crate) struct Node {
     pub(crate) packets_sent: u64,
     pub(crate) bytes_received: u64,
     pub(crate) bytes_sent: u64,
-    /// Absent in earlier releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) messages_received: Option<u64>,
-    /// Absent in earlier releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) messages_sent: Option<u64>,
+    pub(crate) messages_received: u64,
+    pub(crate) messages_sent: u64,
     pub(crate) messages_dropped: u64,
     /// The clients that lost the most messages, among those with a loss in the last five minutes.
-    /// Absent in earlier releases.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) losses: Option<Vec<ClientLosses>>,
+    pub(crate) losses: Vec<ClientLosses>,
     pub(crate) memory: Memory,
     /// `None` if the file system cannot be queried.
     pub(crate) disk: Option<Disk>,
     pub(crate) certificates: Vec<Certificate>,
-    /// The settings that should be the same on all nodes. Absent in earlier releases.
+    /// The settings that should be the same on all nodes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) settings: BTreeMap<String, String>,
-    /// The node's links to its peers. Absent in earlier releases.
+    /// The node's links to its peers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) links: Vec<Link>,
     /// The median of the recent fsyncs; present only while the disk is slow.
@@ -74,13 +67,13 @@ pub(crate) struct Node {
     /// although their window is free or their input is paused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) stalled_subscribers: Vec<String>,
-    /// The bridges in the node's configuration. Absent in earlier releases.
+    /// The bridges in the node's configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) bridges: Vec<super::bridges::Bridge>,
     /// The sinks in the node's configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) sinks: Vec<super::sinks::Sink>,
-    /// The node's MQTT listeners. Absent in earlier releases.
+    /// The node's MQTT listeners.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) listeners: Vec<Listener>,
     #[serde(flatten)]
@@ -168,22 +161,10 @@ pub(crate) struct ReplicaStatus {
     pub(crate) first_log_index: u64,
     /// The number of entries that each follower is behind. Empty unless the node is the leader.
     pub(crate) lag_entries: BTreeMap<u16, u64>,
-    /// The last comparison; null if there has been none. Absent in earlier releases.
-    #[serde(
-        default,
-        deserialize_with = "present",
-        skip_serializing_if = "Option::is_none"
-    )]
-    pub(crate) checked: Option<Option<ReplicaHash>>,
+    /// The last comparison; null if there has been none.
+    pub(crate) checked: Option<ReplicaHash>,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
-}
-
-impl ReplicaStatus {
-    /// Returns the result of the last comparison since the node started.
-    pub(crate) fn last_hash(&self) -> Option<&ReplicaHash> {
-        self.checked.as_ref()?.as_ref()
-    }
 }
 
 /// The hash of a replica's tables at one log index.
@@ -229,9 +210,8 @@ pub(crate) struct Memory {
 pub(crate) struct Disk {
     pub(crate) free_bytes: u64,
     pub(crate) total_bytes: u64,
-    /// The value of `storage.min_free_disk`, if the node reports it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) limit_bytes: Option<u64>,
+    /// The value of `storage.min_free_disk`.
+    pub(crate) limit_bytes: u64,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
 }
@@ -266,17 +246,14 @@ pub(crate) struct Crl {
     pub(crate) other: UnknownFields,
 }
 
-/// The response to `GET /nodes/{id}/history`. A node of a release that keeps no history sends its
-/// [`Node`] report instead, so both fields may be absent.
+/// The response to `GET /nodes/{id}/history`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct NodeHistory {
     /// The interval between two samples.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) every_s: Option<u64>,
+    pub(crate) every_s: u64,
     /// The samples of the last 15 minutes, oldest first.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) samples: Option<Vec<Sample>>,
+    pub(crate) samples: Vec<Sample>,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,
 }
@@ -321,13 +298,4 @@ pub(crate) struct DrainRequest {
 pub(crate) struct Draining {
     pub(crate) node: u16,
     pub(crate) draining: bool,
-}
-
-/// Deserializes a field that is present as `Some`, to distinguish `null` from an absent field.
-fn present<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: Deserialize<'de>,
-{
-    T::deserialize(deserializer).map(Some)
 }

@@ -14,9 +14,7 @@ pub(crate) struct Rules {
     pub(crate) version: u64,
     /// The rules in this node's configuration, which are evaluated first.
     pub(crate) configured: Vec<Rule>,
-    /// Whether this node denies everything if there are no rules (`auth.acl_default`). Earlier
-    /// releases omit it.
-    #[serde(default)]
+    /// Whether this node denies everything if there are no rules (`auth.acl_default`).
     pub(crate) denies_by_default: bool,
 }
 

@@ -18,9 +18,7 @@ pub(crate) struct SessionDetails {
     pub(crate) node: Option<u16>,
     /// `None` if the session ends with its connection.
     pub(crate) stored: Option<Session>,
-    /// Earlier releases do not report losses.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) losses: Option<Losses>,
+    pub(crate) losses: Losses,
 }
 
 /// The replicated state of a persistent session.
@@ -116,7 +114,6 @@ pub(crate) enum DeliveryState {
 pub(crate) struct SubscriptionPage {
     pub(crate) subscriptions: Vec<Subscription>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
     /// Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]

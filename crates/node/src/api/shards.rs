@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Shards {
     pub(crate) shards: Vec<Shard>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 

@@ -11,7 +11,6 @@ use super::bridges::BridgeState;
 pub(crate) struct Sinks {
     pub(crate) sinks: Vec<Sink>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 
@@ -44,17 +43,13 @@ pub(crate) struct Sink {
     pub(crate) dropped: u64,
     pub(crate) last_error: Option<String>,
     /// The position of a message that has failed in a batch of its own, and may therefore be skipped.
-    #[serde(default)]
     pub(crate) failing_position: Option<u64>,
     /// Whether the destination has rejected at least ten messages within five minutes.
-    #[serde(default)]
     pub(crate) is_rejecting: bool,
     /// The rows that the database was last found to have lost, within the last hour.
-    #[serde(default)]
     pub(crate) lost_rows: Option<LostRows>,
     /// Whether only its queue remains, because no responding node has the sink. Its `url` is then
     /// empty.
-    #[serde(default)]
     pub(crate) is_removed: bool,
     #[serde(flatten)]
     pub(crate) other: UnknownFields,

@@ -1,4 +1,4 @@
-//! Compatibility with the JSON of earlier and later releases, and report fixtures for other tests.
+//! Compatibility with the JSON of the previous and later releases, and fixtures for other tests.
 
 mod openapi;
 mod schemas;
@@ -39,41 +39,43 @@ pub(crate) fn check(name: &str, reason: &str) -> Value {
     json!({ "name": name, "ok": reason.is_empty(), "since": AT, "reason": reason })
 }
 
-/// Returns a replica as release 5d46e09 reports it, with `changes`.
+/// Returns the report of a replica, with `changes`.
 pub(crate) fn replica_with(changes: Value) -> Value {
     let replica = json!({
         "shard": 0, "term": 3, "leader": 2, "preferred_leader": 1, "voters": [1, 2, 3],
         "applied_index": 812, "commit_index": 812, "first_log_index": 1,
-        "lag_entries": { "1": 0, "3": 4 },
+        "lag_entries": { "1": 0, "3": 4 }, "checked": null,
     });
     with(replica, changes)
 }
 
 /// Returns the report of a healthy node, with `changes`.
 pub(crate) fn node_with(changes: Value) -> Node {
-    parse(&with(report_5d46e09(), changes))
+    parse(&with(healthy_report(), changes))
 }
 
-fn report_5d46e09() -> Value {
+/// Returns a report as release 0.3.0 writes it.
+fn healthy_report() -> Value {
     json!({
-        "id": 2, "name": "node-2", "address": "node-2:7400", "version": "0.1.0",
-        "revision": "5d46e09", "uptime_s": 61, "life": u64::MAX, "ready": true, "has_lease": true,
-        "drain": "serving", "quorum_critical": null, "checks": [check("lease", "")],
-        "shards": [replica_with(json!({}))], "connections": 5, "packets_received": 90,
-        "packets_sent": 80, "bytes_received": 7_000, "bytes_sent": 6_000, "messages_dropped": 0,
+        "id": 2, "name": "node-2", "address": "node-2:7400", "admin_port": 8080,
+        "version": "0.3.0", "revision": "da652cd", "uptime_s": 61, "life": u64::MAX, "ready": true,
+        "has_lease": true, "drain": "serving", "quorum_critical": null,
+        "checks": [check("lease", "")], "shards": [replica_with(json!({}))], "connections": 5,
+        "packets_received": 90, "packets_sent": 80, "bytes_received": 7_000, "bytes_sent": 6_000,
+        "messages_received": 40, "messages_sent": 30, "messages_dropped": 0, "losses": [],
         "memory": { "used_bytes": 50_000_000, "available_bytes": null },
         "disk": { "free_bytes": 900, "total_bytes": 1_000, "limit_bytes": 10 },
         "certificates": [],
     })
 }
 
-fn report_f5c8e6f() -> Value {
+/// Returns a report with a compared replica, a loss and a certificate.
+fn detailed_report() -> Value {
     let hashed = json!({ "index": 800, "hash": "00000000000000ab", "is_final": true });
     let changes = json!({
-        "revision": "f5c8e6f", "life": null, "disk": null, "messages_received": 40,
-        "messages_sent": 30,
+        "life": null, "disk": null,
         "shards": [
-            replica_with(json!({ "checked": null })),
+            replica_with(json!({})),
             replica_with(json!({ "shard": 1, "leader": null, "checked": hashed })),
         ],
         "losses": [{
@@ -82,7 +84,31 @@ fn report_f5c8e6f() -> Value {
         }],
         "certificates": [{ "listener": "tls", "not_after": AT, "expires_in_s": -5 }],
     });
-    with(report_5d46e09(), changes)
+    with(healthy_report(), changes)
+}
+
+/// Returns a ready member of a cluster, with `changes`.
+pub(crate) fn member_with(changes: Value) -> Value {
+    let member = json!({
+        "id": 1, "name": null, "address": "node-1:7400", "answers": true, "ready": true,
+        "state": "ready", "reason": "", "drain": null, "membership": "member",
+        "shards_voted_in": 1, "replica": "1", "version": null, "uptime_s": null,
+        "connections": null, "shards_led": 0, "memory": null, "disk": null,
+    });
+    with(member, changes)
+}
+
+/// Returns the status of a cluster as release 0.3.0 writes it, with `changes`.
+pub(crate) fn cluster_with(changes: Value) -> Value {
+    let cluster = json!({
+        "name": "c", "cluster_id": null, "history_conflicts": [], "broken_links": [], "asked": 1,
+        "has_quorum": true, "failures_tolerated": 0, "nodes": [member_with(json!({}))],
+        "version": { "active": 9, "next": null, "waits_for": [] }, "history": [], "shards": [],
+        "sessions": 3, "sessions_disconnected": 1, "stored_subscriptions": 2,
+        "retained_messages": 0, "retained_system_messages": 0, "internal_sessions": 0,
+        "internal_sessions_disconnected": 0, "incomplete": [],
+    });
+    with(cluster, changes)
 }
 
 /// Parses from text, as a peer or the CLI does.
@@ -109,20 +135,20 @@ fn error<T: DeserializeOwned + Debug>(json: &Value) -> String {
 }
 
 #[test]
-fn the_reports_of_earlier_releases_are_relayed_unchanged() {
-    let oldest: Node = round_trip(&report_5d46e09());
-    assert!(oldest.losses.is_none() && oldest.other.is_empty());
-    assert_eq!(oldest.replica(0).unwrap().last_hash(), None);
-    assert_eq!(oldest.replica(0).unwrap().lag_entries[&3], 4);
-    let newer: Node = round_trip(&report_f5c8e6f());
-    assert_eq!(newer.replica(0).unwrap().last_hash(), None);
-    assert_eq!(newer.replica(1).unwrap().last_hash().unwrap().index, 800);
-    assert_eq!(newer.losses.unwrap()[0].losses.dropped, 7);
+fn the_reports_of_the_previous_release_are_relayed_unchanged() {
+    let healthy: Node = round_trip(&healthy_report());
+    assert!(healthy.other.is_empty());
+    assert_eq!(healthy.replica(0).unwrap().checked, None);
+    assert_eq!(healthy.replica(0).unwrap().lag_entries[&3], 4);
+    let detailed: Node = round_trip(&detailed_report());
+    let checked = detailed.replica(1).unwrap().checked.as_ref();
+    assert_eq!(checked.unwrap().index, 800);
+    assert_eq!(detailed.losses[0].losses.dropped, 7);
 }
 
 #[test]
 fn unknown_fields_and_values_in_a_report_are_relayed_unchanged() {
-    let mut report = with(report_f5c8e6f(), json!({ "drain": "paused" }));
+    let mut report = with(detailed_report(), json!({ "drain": "paused" }));
     for object in [
         "",
         "/checks/0",
@@ -139,50 +165,30 @@ fn unknown_fields_and_values_in_a_report_are_relayed_unchanged() {
 }
 
 #[test]
-fn a_history_is_relayed_unchanged_even_if_the_peer_sends_its_report_instead() {
+fn a_history_is_relayed_unchanged() {
     let sample = json!({
         "connections": 1, "messages_received": 2, "messages_sent": 3, "messages_dropped": 0,
     });
     round_trip::<NodeHistory>(&json!({ "every_s": 5, "samples": [sample] }));
-    assert_eq!(round_trip::<NodeHistory>(&report_5d46e09()).samples, None);
 }
 
 #[test]
-fn the_cluster_status_of_earlier_releases_is_parsed() {
-    let down = json!({
-        "id": 3, "name": null, "address": "node-3:7400", "answers": false, "ready": false,
-        "drain": null, "version": null, "uptime_s": null, "connections": null, "shards_led": 0,
-        "memory": null, "disk": null,
-    });
+fn the_cluster_status_of_the_previous_release_is_parsed() {
+    let down = member_with(json!({
+        "id": 3, "answers": false, "ready": false, "state": "no_answer", "membership": "joins",
+    }));
     let shard =
         json!({ "shard": 0, "leader": null, "preferred_leader": 1, "term": 3, "voters": [3] });
-    let oldest = json!({
-        "name": "holdfast", "asked": 1, "has_quorum": true, "nodes": [down], "shards": [shard],
-        "sessions": 4, "sessions_disconnected": 1, "stored_subscriptions": 2,
-        "retained_messages": 0, "incomplete": [3],
-    });
-    let cluster: Cluster = parse(&oldest);
-    assert!(cluster.version.is_none() && cluster.nodes[0].state.is_none());
-
-    let details = json!({
-        "state": "no_answer", "reason": "", "membership": "joins", "shards_voted_in": 0,
-        "replica": "3",
-    });
-    let changes = json!({
-        "nodes": [with(down, details)], "version": { "active": 5, "next": null, "waits_for": [] },
+    let cluster: Cluster = round_trip(&cluster_with(json!({
+        "nodes": [down], "shards": [shard], "incomplete": [3],
+        "version": { "active": 8, "next": 9, "waits_for": [3] },
         "history": [{ "at": AT, "node": 3, "event": "began_again" }],
-    });
-    let newer = with(oldest, changes);
-    let cluster: Cluster = parse(&newer);
-    assert_eq!(cluster.nodes[0].state, Some(NodeState::NoAnswer));
-    assert_eq!(cluster.nodes[0].membership, Some(Membership::Joining));
-    assert_eq!(cluster.history[0].event, MemberEventKind::Rejoined);
-
-    let changes = json!({
-        "cluster_id": null, "broken_links": [{ "from": 1, "to": 3 }],
+        "broken_links": [{ "from": 1, "to": 3 }],
         "history_conflicts": [{ "node": 3, "cluster_id": null, "detail": "older" }],
-    });
-    round_trip::<Cluster>(&with(newer, changes));
+    })));
+    assert_eq!(cluster.nodes[0].state, NodeState::NoAnswer);
+    assert_eq!(cluster.nodes[0].membership, Membership::Joining);
+    assert_eq!(cluster.history[0].event, MemberEventKind::Rejoined);
 }
 
 #[test]
@@ -199,6 +205,9 @@ fn flattened_responses_keep_their_shape() {
     round_trip::<ClientDetails>(&json!({
         "client_id": "a", "user": null, "connected": false, "node": null, "shard": 0,
         "session": null, "connection": null, "incomplete": [], "last_end": null,
+        "losses": {
+            "dropped": 0, "refused": 0, "last_reason": null, "last_topic": null, "last_at": null,
+        },
     }));
 }
 
@@ -213,7 +222,7 @@ fn an_acl_rule_keeps_its_unknown_fields() {
 #[test]
 fn an_unknown_value_does_not_fail_a_response() {
     let alert = json!({ "name": "new", "severity": "info", "node": null, "detail": "" });
-    let Alerts { alerts, .. } = parse(&json!({ "alerts": [alert], "future": 1 }));
+    let Alerts { alerts, .. } = parse(&json!({ "alerts": [alert], "incomplete": [], "future": 1 }));
     assert_eq!(alerts[0].name, AlertName::Unknown("new".to_owned()));
     assert_eq!(alerts[0].severity, Severity::Unknown("info".to_owned()));
     let comparison: Comparison = parse(&json!({ "index": 1, "result": "corrupt" }));
@@ -233,7 +242,7 @@ fn a_field_that_decides_success_is_required() {
     );
     assert!(error::<Cleared>(&json!({ "cleared": 1 })).contains("`more`"));
     for field in ["ready", "drain", "quorum_critical"] {
-        let mut report = report_f5c8e6f();
+        let mut report = detailed_report();
         report.as_object_mut().unwrap().remove(field);
         assert!(error::<Node>(&report).contains(field), "{field}");
     }

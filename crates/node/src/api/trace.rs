@@ -49,7 +49,6 @@ pub(crate) struct Trace {
     /// The steps recorded by all nodes, ordered by timestamp.
     pub(crate) steps: Vec<TraceStep>,
     /// The nodes that did not respond. Data that only they hold is missing.
-    #[serde(default)]
     pub(crate) incomplete: Vec<u16>,
 }
 

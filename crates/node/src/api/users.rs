@@ -66,8 +66,7 @@ pub(crate) struct UsersAdded {
     /// repeat the request with `replace`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) secrets: BTreeMap<String, String>,
-    /// The limits of the change. Earlier releases omit them.
-    #[serde(default)]
+    /// The limits of the change.
     pub(crate) warnings: Vec<UserWarning>,
 }
 
@@ -97,8 +96,7 @@ pub(crate) struct UserChanged {
     /// The generated secret. It cannot be retrieved later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<String>,
-    /// The limits of the change. Earlier releases omit them.
-    #[serde(default)]
+    /// The limits of the change.
     pub(crate) warnings: Vec<UserWarning>,
 }
 
@@ -108,8 +106,7 @@ pub(crate) struct UserChanged {
 pub(crate) struct UserRemoved {
     /// The name of the user.
     pub(crate) removed: String,
-    /// The ways in which the user can still log in. Earlier releases omit them.
-    #[serde(default)]
+    /// The ways in which the user can still log in.
     pub(crate) warnings: Vec<UserWarning>,
 }
 

@@ -147,7 +147,7 @@ impl SharedLogins {
                     }
                     BATCH_DELAY
                 }
-                // The peer is unreachable, starting, of an earlier release, or does not share.
+                // The peer is unreachable, starting, or does not share.
                 Err(error @ (SharingError::Peer(_) | SharingError::Timeout(_))) => {
                     tracing::debug!(%peer, %error, "failed to fetch verified passwords");
                     RETRY_DELAY

@@ -200,6 +200,6 @@ fn listing<T>(
 fn warnings(incomplete: &[u16]) -> String {
     let lines = incomplete
         .iter()
-        .map(|node| format!("\nwarning: node {node} did not respond, or runs an earlier release"));
+        .map(|node| format!("\nwarning: node {node} did not respond"));
     lines.collect()
 }

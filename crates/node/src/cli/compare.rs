@@ -197,7 +197,7 @@ mod tests {
         };
         let replicas: Vec<Value> = (1..).zip(checked).map(replica).collect();
         let shard = json!({ "shard": 0, "term": 1, "voters": [1, 2, 3], "replicas": replicas });
-        Response::new(200, json!({ "shards": [shard] })).parse()
+        Response::new(200, json!({ "shards": [shard], "incomplete": [] })).parse()
     }
 
     fn shard(index: u64, results: &[&str]) -> Vec<ReplicaResult> {

@@ -193,18 +193,6 @@ pub(crate) enum Failure {
     InvalidWho { who: String },
     #[error("not confirmed: nothing was changed")]
     NotConfirmed,
-    #[error("this node cannot preview a change: query a node that has been upgraded")]
-    NoRulesPreview,
-    #[error(
-        "a generated secret requires cluster version 6, but this node is of an earlier release: \
-         upgrade every node, then run `holdfast upgrade finalize`"
-    )]
-    NoGeneratedSecrets,
-    #[error(
-        "a generated secret requires cluster version 6, but the cluster is at version {active}: \
-         upgrade every node, then run `holdfast upgrade finalize`"
-    )]
-    GeneratedSecretsInactive { active: u32 },
     #[error(
         "standard output is closed or /dev/null, so the secret would be lost: redirect it to a file"
     )]
@@ -229,8 +217,6 @@ pub(crate) enum Failure {
         timeout_s: u32,
         membership: Option<Membership>,
     },
-    #[error("the node does not report a cluster version: query a node that has been upgraded")]
-    NoClusterVersion,
     #[error(
         "timed out after {timeout_s}s waiting for the comparison; it continues in the background: \
          see GET /api/v1/shards for its progress"

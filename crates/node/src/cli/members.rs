@@ -191,8 +191,7 @@ fn report_removals(
 fn membership(api: &Api, node: u16) -> Result<Option<Membership>, CliError> {
     let cluster: Cluster = api.get("/api/v1/cluster")?;
     let found = cluster.nodes.into_iter().find(|found| found.id == node);
-    // In a release without membership changes, every listed node is a member.
-    let membership = found.map(|found| found.membership.unwrap_or(Membership::Member));
+    let membership = found.map(|found| found.membership);
     // A removed node never receives the last step of its removal, so it still lists itself.
     let is_queried_node = cluster.asked == node;
     Ok(membership.filter(|state| !(is_queried_node && *state == Membership::Removed)))

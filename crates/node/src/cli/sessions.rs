@@ -8,7 +8,6 @@ use super::api::{Api, ApiArguments, Document, escaped, query};
 use super::list::{List, ListArguments, Page, Remainder};
 use super::output::{MISSING, OutputFormat, cell, counted, print_result, table, yes_no};
 use super::{CliError, Failure, UsageError, example};
-use crate::access::reserved;
 use crate::api::clients::{Client, ClientDetails, ClientPage, Kicked};
 use crate::api::sessions::{SessionEnded, Subscription, SubscriptionPage};
 
@@ -299,7 +298,6 @@ fn kick_all(
     } else {
         format!("{filter},connected=true")
     };
-    let skips_internal = reserved::are_skipped_by(&filter);
     let offline_min_s = offline_min_s(&filter);
     let matching = List {
         api: &api,
@@ -309,8 +307,6 @@ fn kick_all(
     let mut ids = Vec::new();
     matching
         .for_each::<ClientPage>(None, usize::MAX, |client| ids.push(client.parsed.client_id))?;
-    // Nodes of earlier releases list internal sessions under any filter.
-    ids.retain(|id| !(skips_internal && reserved::is_reserved(id)));
     let (mut done, mut failed) = (0_usize, 0_usize);
     let mut last_error = None;
     for id in ids {

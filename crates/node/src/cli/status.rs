@@ -141,7 +141,7 @@ fn describe(cluster: &Cluster) -> String {
 
 /// Describes how many nodes can fail now, and which must not be stopped.
 fn tolerance(cluster: &Cluster) -> Option<String> {
-    let tolerated = cluster.failures_tolerated.filter(|_| cluster.has_quorum)?;
+    let tolerated = cluster.has_quorum.then_some(cluster.failures_tolerated)?;
     let critical: Vec<String> = cluster.critical_nodes.iter().map(u16::to_string).collect();
     Some(match (tolerated, critical.as_slice()) {
         (0, []) => "no node can fail".to_owned(),
@@ -192,7 +192,7 @@ fn health(cluster: &Cluster) -> String {
 
 /// Describes a node that responds but does not serve clients.
 fn node_problem(node: &NodeSummary) -> Option<String> {
-    let (id, state) = (node.id, state(node));
+    let (id, state) = (node.id, &node.state);
     if matches!(state, NodeState::Ready | NodeState::NoAnswer) {
         return None;
     }
@@ -201,20 +201,6 @@ fn node_problem(node: &NodeSummary) -> Option<String> {
         "" => format!("node {id} is {state}"),
         reason => format!("node {id} is {state}: {reason}"),
     })
-}
-
-/// Returns the state of a node. It is derived from `answers` and `ready`, because earlier releases
-/// report only those.
-fn state(node: &NodeSummary) -> NodeState {
-    if !node.answers {
-        NodeState::NoAnswer
-    } else if node.ready {
-        NodeState::Ready
-    } else if node.state == Some(NodeState::Idle) {
-        NodeState::Idle
-    } else {
-        NodeState::NotReady
-    }
 }
 
 /// Formats the members as a table. The Helm chart reads the node IDs from the first column.
@@ -250,7 +236,7 @@ pub(super) fn node_table<'a>(nodes: impl IntoIterator<Item = &'a NodeSummary>) -
     table(&headings, &rows)
 }
 
-/// Formats the version with the revision, because releases share a version number.
+/// Formats the version with the revision, because builds share a version number.
 fn version_cell(node: &NodeSummary) -> String {
     match (&node.version, &node.revision) {
         (Some(version), Some(revision)) => cell(Some(format!("{version}+{revision}"))),
@@ -260,11 +246,11 @@ fn version_cell(node: &NodeSummary) -> String {
 
 /// Formats the state of a node, with its progress if it is joining or leaving.
 fn state_cell(node: &NodeSummary) -> String {
-    let state = state(node);
+    let state = &node.state;
     match &node.membership {
-        None | Some(Membership::Member) => state.to_string(),
-        Some(membership) => {
-            let shards = counted(cell(node.shards_voted_in), "shard");
+        Membership::Member => state.to_string(),
+        membership => {
+            let shards = counted(node.shards_voted_in, "shard");
             format!("{membership}, voter in {shards}, {state}")
         }
     }
@@ -349,20 +335,15 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::api::tests::{cluster_with, member_with};
 
     /// Returns a cluster in which node 1 is ready, and node 2 has the given fields.
     fn cluster(mut second: Value) -> Cluster {
         second["id"] = json!(2);
-        second["answers"] = json!(true);
-        second["shards_led"] = json!(1);
-        let first = json!({ "id": 1, "answers": true, "ready": true, "shards_led": 0 });
         let shard =
             json!({ "shard": 3, "leader": 2, "preferred_leader": 1, "term": 4, "voters": [] });
-        let cluster = json!({
-            "name": "c", "asked": 1, "has_quorum": true, "sessions": 3, "sessions_disconnected": 1,
-            "stored_subscriptions": 0, "retained_messages": 0,
-            "nodes": [first, second], "shards": [shard],
-        });
+        let nodes = [member_with(json!({})), member_with(second)];
+        let cluster = cluster_with(json!({ "nodes": nodes, "shards": [shard] }));
         serde_json::from_value(cluster).unwrap()
     }
 
@@ -381,8 +362,6 @@ mod tests {
         assert_eq!(not_ready, "degraded: node 2 is not ready: disk: full");
         let idle = with("idle", "empty log");
         assert_eq!(idle, "degraded: node 2 is idle: empty log");
-        let earlier_release = cluster(json!({ "ready": false }));
-        assert_eq!(health(&earlier_release), "degraded: node 2 is not ready");
     }
 
     #[test]
@@ -402,7 +381,7 @@ mod tests {
 
     #[test]
     fn a_joining_node_is_shown_with_its_progress() {
-        let joining = json!({ "ready": false, "membership": "joins", "shards_voted_in": 0 });
+        let joining = json!({ "state": "not_ready", "membership": "joins", "shards_voted_in": 0 });
         let cell = state_cell(&cluster(joining).nodes[1]);
         assert_eq!(cell, "joining, voter in 0 shards, not ready");
     }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api::{ApiArguments, Document};
 use super::output::{OutputFormat, print_result};
-use super::{CliError, Failure, example};
+use super::{CliError, example};
 use crate::api::cluster::{ClusterVersion, FinalizeRequest, UpgradeStatus};
 use crate::base::node_list::listed;
 
@@ -43,8 +43,7 @@ enum UpgradeCommand {
 /// The fields of `GET /cluster` that `upgrade status` prints.
 #[derive(Debug, Serialize, Deserialize)]
 struct Report {
-    /// Earlier releases do not report a version.
-    version: Option<Document<ClusterVersion>>,
+    version: Document<ClusterVersion>,
     cluster_id: Option<String>,
 }
 
@@ -56,8 +55,7 @@ pub(super) fn upgrade(arguments: &UpgradeArguments, format: OutputFormat) -> Res
     match &arguments.command {
         UpgradeCommand::Status { api } => {
             let report: Report = api.api()?.get("/api/v1/cluster")?;
-            let version = report.version.as_ref().ok_or(Failure::NoClusterVersion)?;
-            let text = describe(version, report.cluster_id.as_deref());
+            let text = describe(&report.version, report.cluster_id.as_deref());
             print_result(format, &report, &text);
         }
         UpgradeCommand::Finalize { api, force } => {

@@ -18,10 +18,9 @@ use super::hash_password::password;
 use super::list::{List, ListArguments, Page, Remainder};
 use super::output::{OutputFormat, counted, print_result, printable, words};
 use super::shell::{Invocation, print_undo};
-use super::{CliError, Failure, example, rules};
+use super::{CliError, Failure, example};
 use crate::access::hash_password;
 use crate::access::passwords::read_entries;
-use crate::api::rules::Rules;
 use crate::api::users::{
     NewUser, NewUsers, User, UserChange, UserChanged, UserPage, UserRemoved, UserWarning,
     UsersAdded,
@@ -279,7 +278,7 @@ fn remove_all(api: &Api, names: &[String], format: OutputFormat) -> Result<(), C
 
 fn remove(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {
     let removed: Document<UserRemoved> = api.delete(&path(name))?;
-    let warnings = revocation_warnings(&removed, &removed.warnings);
+    let warnings = described(&removed.warnings);
     report(format, &removed, &format!("removed user {name}"), &warnings);
     Ok(())
 }
@@ -290,7 +289,7 @@ fn set_password(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliEr
         ..UserChange::default()
     };
     let changed: Document<UserChanged> = api.put(&path(name), &change)?;
-    let warnings = revocation_warnings(&changed, &changed.warnings);
+    let warnings = described(&changed.warnings);
     let text = format!("changed the password of {name}");
     report(format, &changed, &text, &warnings);
     Ok(())
@@ -322,7 +321,7 @@ fn set_groups(
     } else {
         format!("{text} (previous groups: {})", previous.join(", "))
     };
-    let warnings = revocation_warnings(&changed, &changed.warnings);
+    let warnings = described(&changed.warnings);
     report(format, &changed, &text, &warnings);
     if previous != groups {
         let undo = [Invocation {
@@ -341,11 +340,6 @@ fn import(
     replace: bool,
     format: OutputFormat,
 ) -> Result<(), CliError> {
-    let groups = if replace {
-        groups_to_resend(api)?
-    } else {
-        BTreeMap::new()
-    };
     let mut total = UsersAdded {
         added: 0,
         secrets: BTreeMap::new(),
@@ -355,7 +349,6 @@ fn import(
         let batch = batch.iter().map(|(name, hash)| NewUser {
             name: name.clone(),
             hash: Some(hash.clone()),
-            groups: groups.get(name).cloned(),
             ..NewUser::default()
         });
         let request = NewUsers {
@@ -389,26 +382,6 @@ fn merge_warnings(all: &mut Vec<UserWarning>, new: Vec<UserWarning>) {
             all.push(warning);
         }
     }
-}
-
-/// Returns whether the node predates generated secrets and the keeping of omitted groups.
-fn is_earlier_release(api: &Api) -> Result<bool, CliError> {
-    let rules: Document<Rules> = api.get(rules::PATH)?;
-    // The release that introduced them is the first to report this field.
-    Ok(rules.raw.get("denies_by_default").is_none())
-}
-
-/// Returns the groups that a request must repeat so that replaced users keep them. A node of an
-/// earlier release erases omitted groups. Other nodes get none, because repeating them would revert
-/// a concurrent change.
-fn groups_to_resend(api: &Api) -> Result<BTreeMap<String, Vec<String>>, CliError> {
-    let mut groups = BTreeMap::new();
-    if is_earlier_release(api)? {
-        all_users(api).for_each::<UserPage>(None, usize::MAX, |user| {
-            groups.insert(user.parsed.name, user.parsed.groups);
-        })?;
-    }
-    Ok(groups)
 }
 
 fn all_users(api: &Api) -> List<'_> {
@@ -445,17 +418,6 @@ fn report(format: OutputFormat, document: &impl Serialize, text: &str, warnings:
     for warning in warnings {
         warn(warning);
     }
-}
-
-/// Formats the warnings about a change that takes access away. A node of an earlier release reports
-/// none, which does not mean that there are none.
-fn revocation_warnings<T>(response: &Document<T>, warnings: &[UserWarning]) -> Vec<String> {
-    if response.raw.get("warnings").is_some() {
-        return described(warnings);
-    }
-    let warning = "this node is of an earlier release, and does not report other ways to log in: \
-                   check auth.password_file and the other [auth] keys on all nodes";
-    vec![warning.to_owned()]
 }
 
 fn described(warnings: &[UserWarning]) -> Vec<String> {

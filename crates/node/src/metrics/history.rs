@@ -42,8 +42,8 @@ pub(crate) async fn run() {
 /// Returns the samples, oldest first.
 pub(crate) fn report() -> NodeHistory {
     NodeHistory {
-        every_s: Some(SAMPLE_INTERVAL.as_secs()),
-        samples: Some(SAMPLES.lock().iter().cloned().collect()),
+        every_s: SAMPLE_INTERVAL.as_secs(),
+        samples: SAMPLES.lock().iter().cloned().collect(),
         other: UnknownFields::new(),
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn removed(text: &str) -> Vec<u64> {
     serde_json::from_str(text).map_or_else(|_| Vec::new(), |it: Stored| it.removed)
 }
 
-/// Returns the reduced set of these keys. Release 0.2.0 ignores the removed ones.
+/// Returns the reduced set of these keys.
 pub(super) fn stored_form(keys: impl Iterator<Item = Jwk>, removed: &[u64]) -> String {
     let reduced = keys.map(|jwk| {
         let common = CommonParameters {

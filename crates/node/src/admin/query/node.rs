@@ -39,7 +39,7 @@ pub(super) fn report(broker: &Broker) -> Node {
         id: broker.cluster.node.0,
         name: broker.config.node.name.clone(),
         address: address(&broker.cluster),
-        admin_port: Some(broker.config.admin.bind.port()),
+        admin_port: broker.config.admin.bind.port(),
         version: version::VERSION.to_owned(),
         revision: version::REVISION.to_owned(),
         uptime_s: uptime.as_secs(),
@@ -55,10 +55,10 @@ pub(super) fn report(broker: &Broker) -> Node {
         packets_sent: counters.packets_sent,
         bytes_received: counters.bytes_received,
         bytes_sent: counters.bytes_sent,
-        messages_received: Some(counters.publishes_received),
-        messages_sent: Some(counters.publishes_sent),
+        messages_received: counters.publishes_received,
+        messages_sent: counters.publishes_sent,
         messages_dropped: counters.messages_dropped,
-        losses: Some(losses::worst()),
+        losses: losses::worst(),
         memory: Memory {
             used_bytes: metrics::resident_bytes(),
             available_bytes: memory::available_bytes(),
@@ -174,7 +174,7 @@ fn replica_status(status: &ShardStatus) -> ReplicaStatus {
         commit_index: status.commit_index,
         first_log_index: status.first_log_index,
         lag_entries: lag_entries.collect(),
-        checked: Some(last_hash),
+        checked: last_hash,
         other: UnknownFields::new(),
     }
 }
@@ -196,7 +196,7 @@ fn disk(config: &Config) -> Option<Disk> {
         Ok(FileSystem { total, free }) => Some(Disk {
             free_bytes: free,
             total_bytes: total,
-            limit_bytes: Some(config.storage.min_free(total)),
+            limit_bytes: config.storage.min_free(total),
             other: UnknownFields::new(),
         }),
         Err(error) => {

@@ -14,29 +14,6 @@ use serde_json::{Map, Value, json};
 use super::shape::{NUMBER_KEY, Presence, Presences, Shape, enum_values, list};
 use crate::api::events::Stamped;
 
-/// Response fields that this release always writes, but that a client must not require, usually
-/// because earlier releases omit them.
-const OPTIONAL_FIELDS: &[&str] = &[
-    "Cluster.broken_links",
-    "Cluster.cluster_id",
-    "Cluster.history_conflicts",
-    "Link.connect_error",
-    "Link.round_trip_ms",
-    "Rules.denies_by_default",
-    "Session.offline_s",
-    "Sink.failing_position",
-    "Sink.is_rejecting",
-    "Sink.is_removed",
-    "Sink.lost_rows",
-    "Trace.client",
-    "Trace.topic",
-    "TraceStep.message",
-    "TraceStep.packet_id",
-    "UserChanged.warnings",
-    "UserRemoved.warnings",
-    "UsersAdded.warnings",
-];
-
 /// Returns the keywords for which schemars has no attribute, by their place in the schemas.
 fn extra_keywords() -> Value {
     json!({
@@ -146,9 +123,7 @@ impl Schemas {
             if presence.is_some_and(|it| !it.is_nullable) {
                 remove_null(property);
             }
-            if presence.is_none_or(|it| !it.may_be_omitted)
-                && !OPTIONAL_FIELDS.contains(&path.as_str())
-            {
+            if presence.is_none_or(|it| !it.may_be_omitted) {
                 required.insert(field.clone());
             }
         }

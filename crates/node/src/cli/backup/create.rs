@@ -31,16 +31,9 @@ const MODE: u32 = 0o600;
 /// No event signals that a pipe has become empty, so it is polled.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Whether the node waits for a confirmation. Earlier releases count a backup once it is sent.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Confirmation {
-    Expected,
-    NotSupported,
-}
-
 /// Stores and verifies a backup, then confirms it to the node.
 pub(super) async fn create(api: &Api, to: &Location) -> Result<Verified, CliError> {
-    let (verified, confirmation) = match to {
+    let verified = match to {
         Location::File(path) => block_in_place(|| to_file(api, path))?,
         Location::Standard => to_stdout(api).await?,
     };
@@ -50,9 +43,8 @@ pub(super) async fn create(api: &Api, to: &Location) -> Result<Verified, CliErro
              release, which is also needed to restore it",
         );
     }
-    if confirmation == Confirmation::Expected
-        && let Err(error) =
-            block_in_place(|| api.post::<BackupConfirmed>("/api/v1/backup/confirm", &Empty {}))
+    if let Err(error) =
+        block_in_place(|| api.post::<BackupConfirmed>("/api/v1/backup/confirm", &Empty {}))
     {
         // Only a warning: on a failure, the caller would discard a valid backup.
         let warning = "the backup is complete, but the last-success metric was not updated";
@@ -61,7 +53,7 @@ pub(super) async fn create(api: &Api, to: &Location) -> Result<Verified, CliErro
     Ok(verified)
 }
 
-fn to_file(api: &Api, path: &Path) -> Result<(Verified, Confirmation), CliError> {
+fn to_file(api: &Api, path: &Path) -> Result<Verified, CliError> {
     let name = path.display().to_string();
     let failed = |error| unwritable(&name, error);
     if path.exists() {
@@ -79,13 +71,13 @@ fn to_file(api: &Api, path: &Path) -> Result<(Verified, Confirmation), CliError>
     let mut options = OpenOptions::new();
     let options = options.write(true).create_new(true).mode(MODE);
     let file = options.open(&unfinished).map_err(failed)?;
-    let created = download(api, &file, &name).and_then(|(_, confirmation)| {
+    let created = download(api, &file, &name).and_then(|_| {
         file.sync_all().map_err(failed)?;
         let verified =
             Input::open(&Location::File(unfinished.clone()))?.verify(UnknownRows::Count)?;
         fs::rename(&unfinished, path).map_err(failed)?;
         sync_parent(path).map_err(failed)?;
-        Ok((verified, confirmation))
+        Ok(verified)
     });
     if created.is_err() {
         // The first error matters more than a leftover file.
@@ -94,7 +86,7 @@ fn to_file(api: &Api, path: &Path) -> Result<(Verified, Confirmation), CliError>
     created
 }
 
-async fn to_stdout(api: &Api) -> Result<(Verified, Confirmation), CliError> {
+async fn to_stdout(api: &Api) -> Result<Verified, CliError> {
     let name = "standard output";
     let failed = |error| unwritable(name, error);
     if io::stdout().is_terminal() {
@@ -131,12 +123,8 @@ async fn drained(pipe: File) -> io::Result<()> {
 }
 
 /// Copies a backup from the node to `to`, and verifies it on the way. Blocks.
-fn download(api: &Api, to: &File, name: &str) -> Result<(Verified, Confirmation), CliError> {
+fn download(api: &Api, to: &File, name: &str) -> Result<Verified, CliError> {
     let response = api.download("/api/v1/backup", EXPLICIT_CONFIRMATION)?;
-    let confirmation = match response.headers().get("preference-applied") {
-        Some(applied) if applied == EXPLICIT_CONFIRMATION => Confirmation::Expected,
-        Some(_) | None => Confirmation::NotSupported,
-    };
     let mut tee = Tee {
         from: response.into_body().into_reader(),
         to,
@@ -147,7 +135,7 @@ fn download(api: &Api, to: &File, name: &str) -> Result<(Verified, Confirmation)
     if let Some(failure) = tee.failure {
         return Err(failure);
     }
-    Ok((verified.map_err(Failure::InvalidDownload)?, confirmation))
+    Ok(verified.map_err(Failure::InvalidDownload)?)
 }
 
 /// Writes everything that is read through it.

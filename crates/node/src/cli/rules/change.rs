@@ -175,8 +175,7 @@ impl Change {
         let opens = allows_by_default && self.request.rules.is_empty();
         let closes = allows_by_default && current.rules.is_empty();
         if !opens && (closes || inserts_deny || removes_allow) {
-            "clients may be disconnected, and lose subscriptions and queued messages; on nodes of \
-             an earlier release, an undo does not restore them"
+            "clients may be disconnected, and lose subscriptions and queued messages"
         } else {
             "clients may gain access to more topics"
         }

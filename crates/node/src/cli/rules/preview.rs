@@ -6,9 +6,9 @@ use raft_store::NodeId;
 
 use crate::api::rules::{NewRules, RulesPreview};
 use crate::base::node_list::listed;
+use crate::cli::CliError;
 use crate::cli::api::{Api, Document};
 use crate::cli::output::{printable, table};
-use crate::cli::{CliError, Failure};
 use crate::config::units::show_duration;
 
 const PATH: &str = "/api/v1/rules/preview";
@@ -16,14 +16,9 @@ const PATH: &str = "/api/v1/rules/preview";
 /// Requests the preview, which changes nothing and may take 20 s.
 ///
 /// # Errors
-/// The request fails, or the node is of a release without previews.
+/// The request fails.
 pub(super) fn request(api: &Api, rules: &NewRules) -> Result<Document<RulesPreview>, CliError> {
-    match api.post(PATH, rules) {
-        Err(CliError::Rejected(rejection)) if rejection.status == 404 => {
-            Err(Failure::NoRulesPreview.into())
-        }
-        other => other,
-    }
+    api.post(PATH, rules)
 }
 
 /// Returns whether the error of a preview shows that the change itself would fail.
@@ -109,6 +104,7 @@ fn describe_grace(grace: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::Failure;
     use crate::cli::api::Response;
 
     fn changed(change: fn(&mut RulesPreview)) -> RulesPreview {
@@ -153,6 +149,6 @@ mod tests {
             let response = Response::new(status, "{}").parse::<RulesPreview>();
             assert_eq!(rules_out_change(&response.unwrap_err()), expected);
         }
-        assert!(!rules_out_change(&Failure::NoRulesPreview.into()));
+        assert!(!rules_out_change(&Failure::NotConfirmed.into()));
     }
 }

@@ -9,15 +9,10 @@ use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
-use std::time::{Duration, Instant};
-
-use raft_store::Feature;
-use serde::Deserialize;
 
 use super::name_list::{self, Syntax};
-use super::{PATH, all_users, described, find, is_earlier_release, merge_warnings, path};
+use super::{PATH, all_users, described, find, merge_warnings, path};
 use crate::access::secrets::GeneratedSecret;
-use crate::api::cluster::ClusterVersion;
 use crate::api::users::{NewUser, NewUsers, UserChange, UserChanged, UserPage, UsersAdded};
 use crate::cli::api::Api;
 use crate::cli::confirm::warn;
@@ -29,15 +24,6 @@ use crate::cli::{CliError, Failure};
 const BATCH_USERS: usize = 3_000;
 /// Maximum number of existing users that are compared with the new names before printing.
 const CHECKED_USERS_MAX: usize = 50_000;
-/// How long to wait for the cluster version, which a new cluster raises just after it has formed.
-const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
-const VERSION_POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The field of `GET /cluster` that decides whether secrets can be stored.
-#[derive(Deserialize)]
-struct VersionReport {
-    version: ClusterVersion,
-}
 
 /// The users to create.
 pub(super) struct Request<'a> {
@@ -62,8 +48,9 @@ pub(super) fn add(api: &Api, request: &Request<'_>, format: OutputFormat) -> Res
         Names::Listed(file, syntax) => name_list::read(file, syntax)?,
     };
     check_output()?;
-    check_version(api)?;
-    if !request.replace {
+    if request.replace {
+        check_reachable(api)?;
+    } else {
         check_new(api, &names)?;
     }
     let (mut added, mut warnings) = (0, Vec::new());
@@ -103,7 +90,6 @@ pub(super) fn add(api: &Api, request: &Request<'_>, format: OutputFormat) -> Res
 /// Replaces a user's password with a generated secret.
 pub(super) fn set_password(api: &Api, name: &str, format: OutputFormat) -> Result<(), CliError> {
     check_output()?;
-    check_version(api)?;
     if find(api, name)?.is_none() {
         let name = name.to_owned();
         return Err(Failure::UnknownUser { name }.into());
@@ -135,23 +121,9 @@ fn check_output() -> Result<(), CliError> {
     Ok(())
 }
 
-/// Fails before anything is printed if the node is unreachable, or would not accept the hash.
-fn check_version(api: &Api) -> Result<(), CliError> {
-    if is_earlier_release(api)? {
-        return Err(Failure::NoGeneratedSecrets.into());
-    }
-    let started = Instant::now();
-    loop {
-        let report: VersionReport = api.get("/api/v1/cluster")?;
-        let active = report.version.active;
-        if Feature::GeneratedSecrets.is_in(active) {
-            return Ok(());
-        }
-        if started.elapsed() >= VERSION_TIMEOUT {
-            return Err(Failure::GeneratedSecretsInactive { active }.into());
-        }
-        std::thread::sleep(VERSION_POLL_INTERVAL);
-    }
+/// Fails before anything is printed if the node is unreachable, or rejects the token.
+fn check_reachable(api: &Api) -> Result<(), CliError> {
+    api.get::<UserPage>(&format!("{PATH}?limit=1")).map(drop)
 }
 
 /// Fails before anything is printed if a name is known to exist. The node makes the final decision.
