@@ -2724,7 +2724,7 @@ components:
           description: Whether more messages match. If so, repeat the request.
           type: boolean
         next_cursor:
-          description: Pass it as `cursor` to continue. Earlier releases omit it.
+          description: Pass it as `cursor` to continue. Absent unless `more` is true.
           type: string
       required:
       - cleared
@@ -2744,7 +2744,6 @@ components:
           description: '`null` if the client is offline or its node did not respond.'
         losses:
           $ref: '#/components/schemas/Losses'
-          description: Earlier releases do not report losses.
         node:
           description: The node that holds the connection.
           type:
@@ -2766,6 +2765,7 @@ components:
       - client_id
       - connected
       - connection
+      - losses
       - node
       - session
       - shard
@@ -2795,7 +2795,6 @@ components:
           description: The most recent disconnection; null if no node has a record of it.
         losses:
           $ref: '#/components/schemas/Losses'
-          description: Earlier releases do not report losses.
         node:
           description: The node that holds the connection.
           type:
@@ -2819,6 +2818,7 @@ components:
       - connection
       - incomplete
       - last_end
+      - losses
       - node
       - session
       - shard
@@ -2931,7 +2931,7 @@ components:
             $ref: '#/components/schemas/DifferingSetting'
           type: array
         failures_tolerated:
-          description: How many more nodes can fail without an outage. Absent in earlier releases.
+          description: How many more nodes can fail without an outage.
           type: integer
         has_quorum:
           description: Whether the node that served the request is in contact with a majority.
@@ -2952,7 +2952,7 @@ components:
             type: integer
           type: array
         internal_sessions:
-          description: How many of `sessions` are the broker's own, such as those of groups, sinks and bridges. At most 10,000 are counted. Absent in earlier releases.
+          description: How many of `sessions` are the broker's own, such as those of groups, sinks and bridges. At most 10,000 are counted.
           type: integer
         internal_sessions_disconnected:
           description: How many of `internal_sessions` have no connection.
@@ -2985,19 +2985,26 @@ components:
           type: integer
         version:
           $ref: '#/components/schemas/ClusterVersion'
-          description: Earlier releases do not report the cluster version.
       required:
       - asked
+      - broken_links
+      - cluster_id
+      - failures_tolerated
       - has_quorum
       - history
+      - history_conflicts
       - incomplete
+      - internal_sessions
+      - internal_sessions_disconnected
       - name
       - nodes
       - retained_messages
+      - retained_system_messages
       - sessions
       - sessions_disconnected
       - shards
       - stored_subscriptions
+      - version
       type: object
     ClusterHistory:
       description: The response to `GET /cluster/history`.
@@ -3337,12 +3344,13 @@ components:
         free_bytes:
           type: integer
         limit_bytes:
-          description: The value of `storage.min_free_disk`, if the node reports it.
+          description: The value of `storage.min_free_disk`.
           type: integer
         total_bytes:
           type: integer
       required:
       - free_bytes
+      - limit_bytes
       - total_bytes
       type: object
     DrainRequest:
@@ -3533,7 +3541,7 @@ components:
           - type: 'null'
           description: The limits of the group's queue. Null unless it is declared.
         enqueued:
-          description: A counter that grows by one with each message that enters the queue. Absent in earlier releases.
+          description: A counter that grows by one with each message that enters the queue. Absent if the group has no queue.
           type: integer
         filter:
           description: The whole filter, `$share/NAME/FILTER`.
@@ -3702,7 +3710,9 @@ components:
           - integer
           - 'null'
       required:
+      - connect_error
       - node
+      - round_trip_ms
       type: object
     Listener:
       additionalProperties: true
@@ -3736,7 +3746,7 @@ components:
       - level
       type: object
     Losses:
-      description: The lost messages of a client, as counted by the responding nodes since they started. Absent in earlier releases.
+      description: The lost messages of a client, as counted by the responding nodes since they started.
       properties:
         dropped:
           description: Messages to the client that were dropped.
@@ -4220,7 +4230,7 @@ components:
           description: The port of `admin.bind`.
           type: integer
         bridges:
-          description: The bridges in the node's configuration. Absent in earlier releases.
+          description: The bridges in the node's configuration.
           items:
             $ref: '#/components/schemas/Bridge'
           type: array
@@ -4260,17 +4270,17 @@ components:
           - integer
           - 'null'
         links:
-          description: The node's links to its peers. Absent in earlier releases.
+          description: The node's links to its peers.
           items:
             $ref: '#/components/schemas/Link'
           type: array
         listeners:
-          description: The node's MQTT listeners. Absent in earlier releases.
+          description: The node's MQTT listeners.
           items:
             $ref: '#/components/schemas/Listener'
           type: array
         losses:
-          description: The clients that lost the most messages, among those with a loss in the last five minutes. Absent in earlier releases.
+          description: The clients that lost the most messages, among those with a loss in the last five minutes.
           items:
             $ref: '#/components/schemas/ClientLosses'
           type: array
@@ -4279,10 +4289,8 @@ components:
         messages_dropped:
           type: integer
         messages_received:
-          description: Absent in earlier releases.
           type: integer
         messages_sent:
-          description: Absent in earlier releases.
           type: integer
         name:
           type: string
@@ -4302,7 +4310,7 @@ components:
         settings:
           additionalProperties:
             type: string
-          description: The settings that should be the same on all nodes. Absent in earlier releases.
+          description: The settings that should be the same on all nodes.
           type: object
         shards:
           items:
@@ -4327,6 +4335,7 @@ components:
           type: string
       required:
       - address
+      - admin_port
       - bytes_received
       - bytes_sent
       - certificates
@@ -4337,8 +4346,11 @@ components:
       - has_lease
       - id
       - life
+      - losses
       - memory
       - messages_dropped
+      - messages_received
+      - messages_sent
       - name
       - packets_received
       - packets_sent
@@ -4351,7 +4363,7 @@ components:
       type: object
     NodeHistory:
       additionalProperties: true
-      description: The response to `GET /nodes/{id}/history`. A node of a release that keeps no history sends its `Node` report instead, so both fields may be absent.
+      description: The response to `GET /nodes/{id}/history`.
       properties:
         every_s:
           description: The interval between two samples.
@@ -4361,6 +4373,9 @@ components:
           items:
             $ref: '#/components/schemas/Sample'
           type: array
+      required:
+      - every_s
+      - samples
       type: object
     NodeRef:
       description: A member in `GET /cluster`. Values that only the node itself knows are `null` if it is down or idle.
@@ -4388,7 +4403,6 @@ components:
           type: integer
         membership:
           $ref: '#/components/schemas/Membership'
-          description: Absent in earlier releases.
         memory:
           anyOf:
           - $ref: '#/components/schemas/Memory'
@@ -4406,16 +4420,16 @@ components:
           description: The node's Raft ID. It initially equals the node ID, and changes when the disk is replaced.
           type: string
         revision:
-          description: The commit that the node was built from, which tells releases apart.
+          description: The commit that the node was built from, which tells builds of one version apart.
           type: string
         shards_led:
           type: integer
         shards_voted_in:
-          description: The number of shards in which the node is a voter, which shows the progress of a join. Absent in earlier releases.
+          description: The number of shards in which the node is a voter, which shows the progress of a join.
           type: integer
         state:
           $ref: '#/components/schemas/NodeState'
-          description: '`idle` means that the node runs but does not participate in the cluster. Absent in earlier releases.'
+          description: '`idle` means that the node runs but does not participate in the cluster.'
         uptime_s:
           type:
           - integer
@@ -4431,11 +4445,15 @@ components:
       - disk
       - drain
       - id
+      - membership
       - memory
       - name
       - ready
       - reason
+      - replica
       - shards_led
+      - shards_voted_in
+      - state
       - uptime_s
       - version
       type: object
@@ -4582,7 +4600,7 @@ components:
           description: Payload bytes.
           type: integer
         messages_per_min:
-          description: The message rate at a finer resolution. Earlier releases omit them.
+          description: The message rate at a finer resolution.
           type: integer
         messages_per_s:
           description: Over the last 5 to 10 seconds, rounded up.
@@ -4740,7 +4758,7 @@ components:
           anyOf:
           - $ref: '#/components/schemas/ReplicaHash'
           - type: 'null'
-          description: The last comparison; null if there has been none. Absent in earlier releases.
+          description: The last comparison; null if there has been none.
         commit_index:
           type: integer
         first_log_index:
@@ -4768,6 +4786,7 @@ components:
           type: array
       required:
       - applied_index
+      - checked
       - commit_index
       - first_log_index
       - lag_entries
@@ -4910,7 +4929,7 @@ components:
             $ref: '#/components/schemas/Rule'
           type: array
         denies_by_default:
-          description: Whether this node denies everything if there are no rules (`auth.acl_default`). Earlier releases omit it.
+          description: Whether this node denies everything if there are no rules (`auth.acl_default`).
           type: boolean
         rules:
           description: The rules stored in the cluster, in evaluation order.
@@ -4922,6 +4941,7 @@ components:
           type: integer
       required:
       - configured
+      - denies_by_default
       - rules
       - version
       type: object
@@ -5052,6 +5072,7 @@ components:
       - expires_in_s
       - expiry_interval_s
       - in_flight
+      - offline_s
       - queued
       - queued_bytes
       - subscriptions
@@ -5065,7 +5086,6 @@ components:
           type: boolean
         losses:
           $ref: '#/components/schemas/Losses'
-          description: Earlier releases do not report losses.
         node:
           description: The node that holds the connection.
           type:
@@ -5086,6 +5106,7 @@ components:
       required:
       - client_id
       - connected
+      - losses
       - node
       - shard
       - stored
@@ -5252,7 +5273,11 @@ components:
       - backlog
       - backlog_bytes
       - dropped
+      - failing_position
+      - is_rejecting
+      - is_removed
       - last_error
+      - lost_rows
       - name
       - node
       - oldest_age_s
@@ -5487,9 +5512,11 @@ components:
           format: date-time
           type: string
       required:
+      - client
       - id
       - incomplete
       - steps
+      - topic
       - until
       type: object
     TraceStarted:
@@ -5539,7 +5566,9 @@ components:
       - at_us
       - client_id
       - detail
+      - message
       - node
+      - packet_id
       - step
       - topic
       type: object
@@ -5651,12 +5680,13 @@ components:
           description: The generated secret. It cannot be retrieved later.
           type: string
         warnings:
-          description: The limits of the change. Earlier releases omit them.
+          description: The limits of the change.
           items:
             $ref: '#/components/schemas/UserWarning'
           type: array
       required:
       - name
+      - warnings
       type: object
     UserPage:
       description: One page of `GET /users`.
@@ -5677,12 +5707,13 @@ components:
           description: The name of the user.
           type: string
         warnings:
-          description: The ways in which the user can still log in. Earlier releases omit them.
+          description: The ways in which the user can still log in.
           items:
             $ref: '#/components/schemas/UserWarning'
           type: array
       required:
       - removed
+      - warnings
       type: object
     UserWarning:
       description: A reason why a change to a user has less effect than the caller may expect.
@@ -5714,10 +5745,11 @@ components:
           description: The generated secrets by username. They cannot be retrieved later; if the response is lost, repeat the request with `replace`.
           type: object
         warnings:
-          description: The limits of the change. Earlier releases omit them.
+          description: The limits of the change.
           items:
             $ref: '#/components/schemas/UserWarning'
           type: array
       required:
       - added
+      - warnings
       type: object
