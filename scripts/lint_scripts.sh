@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-requirements=("ruff==0.17.8" "mypy==2.5.0")
+requirements=("ruff==0.17.9" "mypy==2.5.0")
 tools="$HOLDFAST_CACHE/linters/$(IFS=,; echo "${requirements[*]}")"
 if [ ! -x "$tools/bin/ruff" ] || [ ! -x "$tools/bin/mypy" ]; then
     rm -rf "$tools"

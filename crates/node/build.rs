@@ -1,5 +1,5 @@
-//! Compiles the peer protocol definitions, and embeds the allocator settings, the Git revision and
-//! the compiler version, so that the binary has them however it is built.
+//! Compiles the peer protocol definitions, and embeds the Git revision and the compiler version,
+//! so that the binary has them however it is built.
 
 use std::env::var;
 use std::path::Path;
@@ -15,12 +15,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .compile_fds(descriptors)?;
-
-    println!("cargo:rerun-if-changed=allocator.c");
-    cc::Build::new()
-        .file("allocator.c")
-        .link_lib_modifier("+whole-archive")
-        .try_compile("allocator")?;
 
     println!("cargo:rerun-if-env-changed=HOLDFAST_REVISION");
     if let Some(revision) = var("HOLDFAST_REVISION").ok().or_else(revision) {

@@ -1,9 +1,9 @@
 # The Holdfast image. Build it from the root of the checkout:
 #
-#   docker build -f deploy/docker/Dockerfile -t holdfast -t holdfast:0.3.0 .
+#   docker build -f deploy/docker/Dockerfile -t holdfast -t holdfast:0.4.0 .
 #       compiles the broker and RocksDB in the container
 #
-#   mkdir -p dist && cp PATH/TO/holdfast dist/ && docker build -f deploy/docker/Dockerfile --target prebuilt -t holdfast -t holdfast:0.3.0 .
+#   mkdir -p dist && cp PATH/TO/holdfast dist/ && docker build -f deploy/docker/Dockerfile --target prebuilt -t holdfast -t holdfast:0.4.0 .
 #       copies the binary of `make package`, or one built with glibc 2.36 or older
 #
 # To select the architecture, pass --build-arg ARCH=arm64v8/ or ARCH=amd64/ (either builder), or

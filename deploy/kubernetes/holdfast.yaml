@@ -10,9 +10,9 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -29,9 +29,9 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
 automountServiceAccountToken: false
 ---
 # Source: holdfast/templates/configmap.yaml
@@ -43,9 +43,9 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
   annotations:
     # Argo CD renders without lookups. It deletes a superseded ConfigMap only after the rollout.
     argocd.argoproj.io/sync-options: PruneLast=true
@@ -87,9 +87,9 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
     app.kubernetes.io/component: headless
 spec:
   clusterIP: None
@@ -115,9 +115,9 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -137,9 +137,9 @@ metadata:
   labels:
     app.kubernetes.io/name: holdfast
     app.kubernetes.io/instance: holdfast
-    app.kubernetes.io/version: "0.3.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: holdfast-0.4.0
+    helm.sh/chart: holdfast-0.5.0
   annotations:
     # Preserves the cluster size during maintenance.
     holdfast/replicas: "3"
@@ -196,7 +196,7 @@ spec:
               app.kubernetes.io/instance: holdfast
       containers:
         - name: holdfast
-          image: "holdfast:0.3.0"
+          image: "holdfast:0.4.0"
           imagePullPolicy: IfNotPresent
           args: ["run", "--config", "/etc/holdfast/config/holdfast.toml", "--node-id-from-hostname"]
           env:

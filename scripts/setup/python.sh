@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/env.sh
 
-requirements=("paho-mqtt==2.2.0" "aiomqtt==2.5.1")
+requirements=("paho-mqtt==2.2.1" "aiomqtt==2.5.1")
 directory="$HOLDFAST_CACHE/python/$(IFS=,; echo "${requirements[*]}")"
 python="$directory/bin/python3"
 

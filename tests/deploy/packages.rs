@@ -14,7 +14,7 @@ fn the_binary_has_its_settings_without_any_flags_of_cargo() {
     for wanted in [
         "opt.narenas: 4",
         "opt.dirty_decay_ms: 5000",
-        "opt.background_thread: true",
+        "opt.background_thread: false",
         "rustc 1.",
     ] {
         assert!(said.contains(wanted), "no {wanted}: {said}");

@@ -4,7 +4,8 @@
 use crate::repository::Repository;
 
 /// A crate and those of ours that it may depend on.
-const ARROWS: [(&str, &[&str]); 6] = [
+const ARROWS: [(&str, &[&str]); 7] = [
+    ("allocator", &[]),
     ("codec", &[]),
     ("session", &["codec"]),
     ("router", &["codec"]),
@@ -12,7 +13,14 @@ const ARROWS: [(&str, &[&str]); 6] = [
     ("liveness", &["raft-store"]),
     (
         "node",
-        &["codec", "session", "router", "raft-store", "liveness"],
+        &[
+            "allocator",
+            "codec",
+            "session",
+            "router",
+            "raft-store",
+            "liveness",
+        ],
     ),
 ];
 /// Our packages that only tests may depend on.

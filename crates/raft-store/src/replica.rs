@@ -125,6 +125,8 @@ struct State {
     /// Bytes of the entries applied in this incarnation.
     applied_bytes: u64,
     replay: Option<Replay>,
+    /// When the task that applies entries last handed the lock to a waiting reader.
+    handed_over: Instant,
 }
 
 impl Replica {
@@ -167,9 +169,9 @@ impl Replica {
             applied,
             replay.as_ref(),
         );
-        let applied_index = AtomicU64::new(applied.map_or(0, |applied| applied.index));
         let lineage = saved.as_ref().map(AppliedState::lineage);
         let state = State {
+            handed_over: began,
             machine,
             applied,
             membership: saved
@@ -189,7 +191,7 @@ impl Replica {
             log,
             clock,
             on_applied,
-            applied: applied_index,
+            applied: AtomicU64::new(applied.map_or(0, |applied| applied.index)),
             watches,
             state: Mutex::new(state),
             lineage: Mutex::new(lineage.unwrap_or_default()),

@@ -366,10 +366,9 @@ async fn respond_once(listener: &TcpListener, response: &str) -> tokio::net::Tcp
     stream
 }
 
-/// Some proxies and embedded servers send these headers, although HTTP does not allow them.
 #[tokio::test]
-async fn the_status_decides_despite_an_unusual_transfer_encoding() {
-    let name = "the_status_decides_despite_an_unusual_transfer_encoding";
+async fn a_response_with_an_invalid_transfer_encoding_confirms_nothing() {
+    let name = "a_response_with_an_invalid_transfer_encoding_confirms_nothing";
     let webhook = Webhook {
         port: Port::reserve(),
         log: Arc::default(),
@@ -378,15 +377,15 @@ async fn the_status_decides_despite_an_unusual_transfer_encoding() {
     // The connections stay open and no request times out, so only the headers can end a response.
     let sink = webhook.sink("timeout = \"5m\"");
     let cluster = Cluster::start(name, with_sink(1, &sink)).await;
-    publish(&cluster, &payloads("n", 0..2)).await;
-    let mut connections = Vec::new();
-    for ending in [
-        "Transfer-Encoding: identity\r\nContent-Length: 0\r\n\r\n",
-        "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
-    ] {
-        let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n{ending}");
+    publish(&cluster, &payloads("n", 0..1)).await;
+    let respond = async |headers| {
+        let response = format!("HTTP/1.1 200 OK\r\nConnection: close\r\n{headers}\r\n\r\n");
         let responded = timeout(IN_TIME, respond_once(&listener, &response));
-        connections.push(responded.await.unwrap());
-    }
+        responded.await.unwrap()
+    };
+    let _first = respond("Transfer-Encoding: identity\r\nContent-Length: 0").await;
+    let status = wait_for_error(&cluster, "transfer-encoding").await;
+    assert_eq!(status["backlog"], 1);
+    let _second = respond("Content-Length: 0").await;
     wait_until_written(&cluster).await;
 }

@@ -1,9 +1,6 @@
-//! The memory available to this process, which is that of the machine or a lower cgroup limit, and
-//! the memory that its allocator holds without using it.
+//! The memory available to this process, which is that of the machine or a lower cgroup limit.
 
 use std::path::{Path, PathBuf};
-
-use tikv_jemalloc_ctl::{Access, AsName, arenas, epoch, stats};
 
 /// Returns the minimum of the machine's memory and the limits of all enclosing cgroups, or `None`
 /// if none of them can be read.
@@ -15,29 +12,6 @@ pub(crate) fn available_bytes() -> Option<u64> {
 /// charges them; otherwise, and without a limit, the result is 0.
 pub(crate) fn socket_buffer_bytes() -> u64 {
     socket_buffers(Path::new("/")).unwrap_or(0)
-}
-
-/// Returns the bytes of the free slots in pages that also hold allocations. They are resident, and
-/// the allocator reuses them but cannot return them to the kernel.
-pub(crate) fn reusable_bytes() -> Option<u64> {
-    // The statistics are a snapshot, which this refreshes.
-    epoch::advance().ok()?;
-    let (active, allocated) = (stats::active::read().ok()?, stats::allocated::read().ok()?);
-    u64::try_from(active.saturating_sub(allocated)).ok()
-}
-
-/// Returns the allocator's unused pages to the kernel now instead of within seconds. Blocks for
-/// some milliseconds per 100 MiB. Must not be called concurrently.
-pub(crate) fn release_unused() {
-    for arena in 0..arenas::narenas::read().unwrap_or(0) {
-        // `arena.N.purge` takes no value, so the safe interface cannot call it. Setting the delay
-        // to 0 has the same effect. An arena that was never used cannot be read.
-        let key = format!("arena.{arena}.dirty_decay_ms\0");
-        let key = key.as_str().name();
-        if let Ok(delay_ms @ 1..) = Access::<isize>::read(key) {
-            key.write(0_isize).and_then(|()| key.write(delay_ms)).ok();
-        }
-    }
 }
 
 /// Reads the kernel's files below `root`, which tests replace.
@@ -146,15 +120,6 @@ mod tests {
         assert_eq!(socket_buffers(limited.path()), Some(292_552_704));
         let unlimited = tree(&[MEMINFO, group, stat, (max.0, "max\n"), (high.0, "max\n")]);
         assert_eq!(socket_buffers(unlimited.path()), None);
-    }
-
-    #[test]
-    fn releasing_pages_preserves_the_settings_of_the_allocator() {
-        let delay_ms = || Access::<isize>::read("arena.0.dirty_decay_ms\0".name()).unwrap();
-        let before = delay_ms();
-        release_unused();
-        assert_eq!(delay_ms(), before);
-        assert!(reusable_bytes().is_some());
     }
 
     #[test]

@@ -210,7 +210,7 @@ impl Overload {
         self.is_plentiful.store(!is_near, Ordering::Relaxed);
         let unused = if is_near {
             self.socket_bytes()
-                .saturating_add(memory::reusable_bytes().unwrap_or(0))
+                .saturating_add(allocator::reusable_bytes().unwrap_or(0))
         } else {
             0
         };
@@ -264,12 +264,13 @@ pub(crate) async fn watch_memory(resources: Arc<Resources>) {
     loop {
         if Instant::now() >= cgroup_due {
             overload.read_cgroup(&resources.cluster.limits());
+            allocator::release_idle();
             cgroup_due = Instant::now() + CGROUP_INTERVAL;
         }
         let thresholds = *overload.thresholds.lock();
         let mut sample = overload.sample();
         if sample.charged >= thresholds.high {
-            if spawn_blocking(memory::release_unused).await.is_err() {
+            if spawn_blocking(allocator::release_unused).await.is_err() {
                 return;
             }
             sample = overload.sample();

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use openraft::EntryPayload;
+use parking_lot::MutexGuard;
 
 use super::Replica;
 use super::notifications::Counters;
@@ -19,6 +20,9 @@ use crate::storage::type_config::{Entry, LogId, StoredMembership};
 /// After an entry that took this long, the next one is applied on a blocking thread. The two thread
 /// hops then cost a few percent.
 const SLOW_ENTRY: Duration = Duration::from_millis(5);
+/// How often the lock of the state goes to a waiting reader. Otherwise a shard that applies a backlog
+/// would take it again before the reader has woken up, and the reader may have heartbeats to send.
+const HANDOVER_INTERVAL: Duration = Duration::from_micros(500);
 /// Without a layout, nothing bounds the work of an entry, so any entry may be slow above this many
 /// subscriptions.
 const UNBOUNDED_SUBSCRIPTIONS_MAX: usize = 2048;
@@ -43,7 +47,7 @@ impl Replica {
     pub(crate) fn apply(&self, entry: Entry) -> Result<Arc<[Responses]>, StoreError> {
         let began = Instant::now();
         let index = entry.log_id.index;
-        let outcome = self.apply_to_state(entry);
+        let outcome = self.apply_to_state(entry, began);
         let (applied, counters, is_unbounded) =
             outcome.inspect_err(|error| self.fail(error.to_string()))?;
         self.watches.applied(counters);
@@ -65,7 +69,11 @@ impl Replica {
 
     /// Applies an entry. Returns the results of its batches, the state machine's counters, and
     /// whether the state is large while entries are unbounded.
-    fn apply_to_state(&self, entry: Entry) -> Result<(Vec<Applied>, Counters, bool), StoreError> {
+    fn apply_to_state(
+        &self,
+        entry: Entry,
+        began: Instant,
+    ) -> Result<(Vec<Applied>, Counters, bool), StoreError> {
         let mut state = self.state();
         if state.is_invalid {
             return Err(StoreError::State {
@@ -108,7 +116,12 @@ impl Replica {
         self.watches.update_overview(machine);
         let is_unbounded = machine.layout().is_none()
             && machine.subscription_count() > UNBOUNDED_SUBSCRIPTIONS_MAX;
-        Ok((applied, Counters::of(machine), is_unbounded))
+        let counters = Counters::of(machine);
+        if began.saturating_duration_since(state.handed_over) >= HANDOVER_INTERVAL {
+            state.handed_over = began;
+            MutexGuard::unlock_fair(state);
+        }
+        Ok((applied, counters, is_unbounded))
     }
 
     fn apply_batches(&self, machine: &mut Machine, at: &LogId, entry: &Proposal) -> Vec<Applied> {

@@ -1,7 +1,7 @@
 # Five nodes with all features enabled.
 replicaCount: 5
 image:
-  tag: "0.3.0"
+  tag: "0.4.0"
 listeners:
   # Keep unencrypted listeners out of the LoadBalancer Service.
   - {name: tcp, kind: mqtt, port: 1883, internal: true}

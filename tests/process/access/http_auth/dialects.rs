@@ -132,8 +132,8 @@ topics = ["of/%u"]
 }
 
 #[tokio::test]
-async fn only_a_complete_response_admits_whatever_its_transfer_encoding() {
-    let name = "only_a_complete_response_admits_whatever_its_transfer_encoding";
+async fn only_a_complete_response_with_a_valid_transfer_encoding_admits() {
+    let name = "only_a_complete_response_with_a_valid_transfer_encoding_admits";
     let setup = Setup::start(name, "").await;
     let (json, identity) = (
         "content-type: application/json",
@@ -141,6 +141,8 @@ async fn only_a_complete_response_admits_whatever_its_transfer_encoding() {
     );
     let allow = r#"{"result":"allow"}"#;
     setup.service.respond_with(200, &[json, identity], allow);
+    assert_eq!(setup.connack("invalid").await, UNAVAILABLE);
+    setup.service.respond_with(200, &[json], allow);
     assert_eq!(setup.connack("complete").await, ADMITTED);
 
     let framings = [

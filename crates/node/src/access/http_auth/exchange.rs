@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use codec::{Connect, Utf8};
-use http::{HeaderMap, Version};
+use http::HeaderMap;
 use serde::Serialize;
 use ureq::Agent;
 
@@ -40,7 +40,6 @@ pub(super) struct Request {
 
 /// A complete response, with any status.
 pub(super) struct Response {
-    pub(super) version: Version,
     pub(super) status: u16,
     pub(super) headers: HeaderMap,
     pub(super) body: Vec<u8>,
@@ -125,7 +124,6 @@ impl Request {
         let (head, mut body) = response?.into_parts();
         let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
         Ok(Response {
-            version: head.version,
             status: head.status.as_u16(),
             headers: head.headers,
             body,
@@ -168,20 +166,13 @@ impl Response {
     /// Returns whether the service announced a body, and closed the connection instead of sending one. The
     /// HTTP client detects that only if the response has a length or chunks.
     pub(super) fn is_interrupted(&self) -> bool {
-        // HTTP/1.0 has no chunks.
-        let is_chunked = self.announces_chunks() && self.version != Version::HTTP_10;
-        let is_framed = self.header("content-length").is_some() || is_chunked;
+        let has = |name| self.headers.contains_key(name);
+        // The HTTP client rejects every Transfer-Encoding but `chunked`.
+        let is_framed = has("content-length") || has("transfer-encoding");
         // A response that announces no body is complete: its service uses only the status.
-        let announces_body = self.headers.contains_key("content-type") || self.announces_chunks();
+        let announces_body = has("content-type");
         let is_empty = self.text().is_ok_and(str::is_empty);
         self.status != 204 && !is_framed && announces_body && is_empty
-    }
-
-    /// Returns whether the headers name the chunked encoding.
-    fn announces_chunks(&self) -> bool {
-        let lines = self.headers.get_all("transfer-encoding").iter();
-        let mut codings = lines.flat_map(|line| line.to_str().unwrap_or_default().split(','));
-        codings.any(|coding| coding.trim().eq_ignore_ascii_case("chunked"))
     }
 
     /// Returns the body without surrounding whitespace.

@@ -49,7 +49,6 @@ fn interpret(
     headers.insert("content-type", content_type);
     headers.insert("content-length", HeaderValue::from(body.len()));
     let response = Response {
-        version: http::Version::HTTP_11,
         status,
         headers,
         body: body.as_bytes().to_vec(),
@@ -403,7 +402,6 @@ fn a_response_that_ends_before_its_body_admits_no_client() {
             .iter()
             .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
         let response = Response {
-            version: http::Version::HTTP_11,
             status,
             headers: headers.collect(),
             body: Vec::new(),
