@@ -106,7 +106,6 @@ pub fn encode_publish_head(
 ///
 /// # Errors
 /// As [`encode_publish`].
-#[doc(hidden)]
 pub fn encode_publish_head_with_ranges(
     header: &PublishHeader<'_>,
     message: &Message,

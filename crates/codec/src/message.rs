@@ -36,7 +36,6 @@ impl Message {
     /// Returns the [`size`](Self::size), but at least the bytes that the User Properties would take in
     /// a packet if they were empty.
     #[must_use]
-    #[doc(hidden)]
     pub fn stored_bytes(&self) -> usize {
         let framing = self.properties.user_properties.len() * EMPTY_USER_PROPERTY_BYTES;
         self.size().max(framing)
@@ -45,14 +44,12 @@ impl Message {
     /// Returns the bytes that the message takes in memory, excluding fixed overhead. Unlike
     /// [`size`](Self::size), it counts each User Property even if the name and value are empty.
     #[must_use]
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> usize {
         self.size() + self.overhead_bytes()
     }
 
     /// Returns the part of [`memory_bytes`](Self::memory_bytes) that the size leaves out. O(1).
     #[must_use]
-    #[doc(hidden)]
     pub fn overhead_bytes(&self) -> usize {
         self.properties.user_properties.len() * USER_PROPERTY_BYTES
     }

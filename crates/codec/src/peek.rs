@@ -45,7 +45,6 @@ impl<'a> Peek<'a> {
 
     /// Returns the Packet Identifier of a PUBLISH, or `None` if it has none or has not arrived.
     #[must_use]
-    #[doc(hidden)]
     pub fn publish_packet_id(self) -> Option<PacketId> {
         if self.publish_qos()? == Qos::AtMostOnce {
             return None;
@@ -81,7 +80,6 @@ impl<'a> Peek<'a> {
 
     /// Returns the Remaining Length, or `None` if it is incomplete or malformed.
     #[must_use]
-    #[doc(hidden)]
     pub fn remaining_length(self) -> Option<usize> {
         let length = read_variable_byte_integer(self.0.get(1..)?).ok()??;
         usize::try_from(length.value).ok()

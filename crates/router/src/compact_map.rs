@@ -120,17 +120,6 @@ impl<K: Ord, V> CompactMap<K, V> {
         }
     }
 
-    /// Keeps only the entries for which `keep` is true. O(len).
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
-        match self {
-            Self::Few(list) => list.retain_mut(|(key, value)| keep(key, value)),
-            Self::Many(tree) => {
-                tree.0.retain(keep);
-                self.shrink_if_small();
-            }
-        }
-    }
-
     /// Iterates over the entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         let (list, tree) = match self {
@@ -199,14 +188,12 @@ mod tests {
     enum Step {
         Insert(u8, u32),
         Remove(u8),
-        RetainBelow(u8),
     }
 
     fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
             8 => (0..40u8, any::<u32>()).prop_map(|(key, value)| Step::Insert(key, value)),
             6 => (0..40u8).prop_map(Step::Remove),
-            1 => (20..40u8).prop_map(Step::RetainBelow),
         ]
     }
 
@@ -222,10 +209,6 @@ mod tests {
                         prop_assert_eq!(map.insert(key, value), model.insert(key, value));
                     }
                     Step::Remove(key) => prop_assert_eq!(map.remove(&key), model.remove(&key)),
-                    Step::RetainBelow(bound) => {
-                        map.retain(|key, _| *key < bound);
-                        model.retain(|key, _| *key < bound);
-                    }
                 }
                 prop_assert_eq!(map.len(), model.len());
                 prop_assert_eq!(map.is_empty(), model.is_empty());

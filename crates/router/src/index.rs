@@ -107,7 +107,6 @@ impl<K: Ord + Clone> SubscriptionIndex<K> {
     }
 
     /// Returns how many subscriptions of `subscriber` match `topic`. O(matching filters).
-    #[doc(hidden)]
     pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
         self.count_matching_if(subscriber, topic, |_| true)
     }

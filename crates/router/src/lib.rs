@@ -26,7 +26,6 @@
 //! | `route` | O(trie nodes that match a prefix of the topic · log *b* + matches), plus a sort if several filters match |
 //! | `subscribe`, `unsubscribe`, `add`, `RouteTable::remove` | O(*d* · log *b*) |
 //! | `Router::remove` | the same for each filter of that subscriber |
-//! | `RouteTable::remove_target` | O(size of the table) |
 //! | `SharedTable` | as `route`, `subscribe` and `remove`, in groups instead of subscribers |
 //! | `RetainedTree::insert`, `remove`, `get` | O(log topics) |
 //! | `RetainedTree::matching` | O((matches + seeks) · log topics), bounded per page |
@@ -57,6 +56,7 @@ mod shared;
 mod strategy;
 mod trie;
 
+pub use filter_index::{Candidates, FilterIndex, Relation};
 pub use filter_sets::{covers, overlap};
 pub use index::SubscriptionIndex;
 pub use overlap::Match;
@@ -65,9 +65,3 @@ pub use route_table::RouteTable;
 pub use router::{Router, Subscription};
 pub use shared::{Members, SharedTable, choose};
 pub use strategy::{Affinity, Strategies, Strategy};
-
-/// Items for the other crates of this workspace. Like all hidden items, they may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::filter_index::{Candidates, FilterIndex, Relation};
-}

@@ -71,17 +71,6 @@ impl<T: Ord + Copy> RouteTable<T> {
         gone
     }
 
-    /// Removes all routes to `target`, regardless of their counts. O(size of the table): targets
-    /// are rarely removed, and an index of filters per target would double the table's size.
-    pub fn remove_target(&mut self, target: T) {
-        let mut gone = 0;
-        self.trie.retain(|targets| {
-            gone += usize::from(targets.remove(&target).is_some());
-            !targets.is_empty()
-        });
-        self.len -= gone;
-    }
-
     /// Replaces the contents of `out` with the targets that have a filter matching `topic`, sorted
     /// and without duplicates.
     pub fn route(&self, topic: &TopicName, out: &mut Vec<T>) {
@@ -90,7 +79,6 @@ impl<T: Ord + Copy> RouteTable<T> {
 
     /// Like [`Self::route`], and returns the number of filters that match. The work of delivering a
     /// message grows with that number.
-    #[doc(hidden)]
     pub fn route_and_count(&self, topic: &TopicName, out: &mut Vec<T>) -> usize {
         out.clear();
         let mut filters = 0;
@@ -167,20 +155,5 @@ mod tests {
         assert_eq!(route(&table, "$a"), [0u32; 0]);
         let topic = TopicName::try_from("a").unwrap();
         assert_eq!(table.route_and_count(&topic, &mut Vec::new()), 4);
-    }
-
-    #[test]
-    fn a_removed_target_is_forgotten_whatever_its_counts() {
-        let mut table = RouteTable::new();
-        for text in ["a", "a", "a/#", "+/b", "deep/only/mine"] {
-            table.add(&filter(text), 1);
-        }
-        table.add(&filter("a"), 2);
-        table.remove_target(1);
-        table.remove_target(3);
-        assert_eq!(table.len(), 1);
-        assert_eq!(route(&table, "a"), [2]);
-        assert!(route(&table, "deep/only/mine").is_empty());
-        assert!(table.add(&filter("a"), 1), "its count starts anew");
     }
 }

@@ -92,13 +92,11 @@ impl<K: Ord + Clone> Router<K> {
     }
 
     /// Returns how many subscriptions of `subscriber` match `topic`. O(matching filters).
-    #[doc(hidden)]
     pub fn count_matching(&self, subscriber: &K, topic: &TopicName) -> usize {
         self.index.count_matching(subscriber, topic)
     }
 
     /// Returns how many of those subscriptions have at least this QoS. O(matching filters).
-    #[doc(hidden)]
     pub fn count_matching_from(&self, subscriber: &K, topic: &TopicName, qos: Qos) -> usize {
         self.index
             .count_matching_if(subscriber, topic, |it| it.options.qos >= qos)

@@ -220,23 +220,6 @@ impl<V> Trie<V> {
         Some(result)
     }
 
-    /// Keeps only the values for which `keep` is true. O(size of the trie).
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&mut V) -> bool) {
-        let mut removed = 0;
-        for node in &mut self.nodes {
-            for slot in [&mut node.exact, &mut node.subtree] {
-                if slot.as_mut().is_some_and(|value| !keep(value)) {
-                    *slot = None;
-                    removed += 1;
-                }
-            }
-        }
-        self.filters -= removed;
-        if removed > 0 {
-            self.prune_all();
-        }
-    }
-
     /// Calls `visit` with the value of each filter that matches `topic`, in an order that depends
     /// on the filters and the topic alone.
     pub(crate) fn for_each_match<'trie>(
@@ -389,33 +372,6 @@ impl<V> Trie<V> {
         *self.node_mut(id)? = Node { tail, ..merged };
         self.free_node(child);
         Some(())
-    }
-
-    /// Frees every node that leads to no value.
-    fn prune_all(&mut self) {
-        // `order` lists parents before children, so in reverse each node is checked after its empty
-        // children have been removed.
-        let mut order = vec![NodeId::ROOT];
-        let mut at = 0;
-        while let Some(node) = order.get(at).and_then(|id| self.node(*id)) {
-            order.extend(node.plus);
-            order.extend(node.children.iter().map(|(_, child)| *child));
-            at += 1;
-        }
-        for id in order.into_iter().rev() {
-            let Some(node) = self.node_mut(id) else {
-                continue;
-            };
-            let mut children = std::mem::take(&mut node.children);
-            let mut plus = node.plus;
-            children.retain(|_, child| !self.free_if_empty(*child));
-            plus.take_if(|child| self.free_if_empty(*child));
-            if let Some(node) = self.node_mut(id) {
-                node.children = children;
-                node.plus = plus;
-            }
-            self.absorb_only_child(id);
-        }
     }
 
     fn free_if_empty(&mut self, id: NodeId) -> bool {
@@ -673,10 +629,6 @@ mod tests {
         trie.check_invariants();
         assert_eq!(trie.nodes_in_use(), 1);
         trie.upsert(&filters[0], |count| *count += 1).unwrap();
-        trie.retain(|_| false);
-        trie.check_invariants();
-        assert_eq!(trie.nodes_in_use(), 1);
-        trie.upsert(&filters[0], |count| *count += 1).unwrap();
         drop(trie);
     }
 
@@ -756,14 +708,12 @@ mod tests {
     enum Step {
         Insert(TopicFilter, u8),
         Remove(TopicFilter),
-        RetainAbove(u8),
     }
 
     fn any_step() -> impl Strategy<Value = Step> {
         prop_oneof![
             9 => (any_filter(), any::<u8>()).prop_map(|(filter, value)| Step::Insert(filter, value)),
             9 => any_filter().prop_map(Step::Remove),
-            1 => any::<u8>().prop_map(Step::RetainAbove),
         ]
     }
 
@@ -783,10 +733,6 @@ mod tests {
                         let removed = trie.update(&filter, |slot| slot.take());
                         prop_assert_eq!(removed.flatten(), model.remove(&filter));
                     }
-                    Step::RetainAbove(bound) => {
-                        trie.retain(|value| *value > bound);
-                        model.retain(|_, value| *value > bound);
-                    }
                 }
                 trie.check_invariants();
                 prop_assert_eq!(trie.filters, model.len());
@@ -794,7 +740,9 @@ mod tests {
                     prop_assert_eq!(trie.get(filter), Some(value));
                 }
             }
-            trie.retain(|_| false);
+            for filter in model.keys() {
+                trie.update(filter, |slot| *slot = None);
+            }
             prop_assert_eq!(trie.nodes_in_use(), 1);
         }
     }

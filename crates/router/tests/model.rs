@@ -154,7 +154,6 @@ proptest! {
 enum TableStep {
     Add(TopicFilter, u8),
     Remove(TopicFilter, u8),
-    RemoveTarget(u8),
     Route(TopicName),
 }
 
@@ -162,7 +161,6 @@ fn table_steps() -> impl Strategy<Value = TableStep> {
     prop_oneof![
         6 => (filters(), 0..20u8).prop_map(|(filter, target)| TableStep::Add(filter, target)),
         4 => (filters(), 0..20u8).prop_map(|(filter, target)| TableStep::Remove(filter, target)),
-        1 => (0..20u8).prop_map(TableStep::RemoveTarget),
         4 => topics().prop_map(TableStep::Route),
     ]
 }
@@ -192,10 +190,6 @@ proptest! {
                         Some(count) if count > 1 => model.insert(key, count - 1),
                         _ => model.remove(&key),
                     };
-                }
-                TableStep::RemoveTarget(target) => {
-                    table.remove_target(target);
-                    model.retain(|(_, other), _| *other != target);
                 }
                 TableStep::Route(topic) => {
                     table.route(&topic, &mut out);

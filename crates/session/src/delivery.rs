@@ -109,7 +109,6 @@ impl Body {
 
     /// Replaces a message that is in its owner's store with a reference, which frees its memory unless
     /// others share it. A message that is not stored stays in memory.
-    #[doc(hidden)]
     pub fn unload(&mut self) {
         if self.id() != 0 {
             *self = Self::Stored(self.reference());
@@ -153,7 +152,6 @@ impl Delivery {
     /// Returns the bytes that this copy counts toward the limits of a connection: the size of its
     /// message, and its [overhead](Self::overhead_bytes).
     #[must_use]
-    #[doc(hidden)]
     pub fn charged_bytes(&self) -> usize {
         let size_bytes = usize::try_from(self.body.size_bytes()).unwrap_or(usize::MAX);
         size_bytes.saturating_add(self.overhead_bytes())
@@ -162,7 +160,6 @@ impl Delivery {
     /// Returns the memory that this copy takes beyond the size of its message: that of its
     /// Subscription Identifiers and, if the message is in memory, of its User Properties.
     #[must_use]
-    #[doc(hidden)]
     pub fn overhead_bytes(&self) -> usize {
         let of_message = match &self.body {
             Body::Here(stored) => stored.message.overhead_bytes(),
@@ -173,7 +170,6 @@ impl Delivery {
 
     /// Returns the memory of the Subscription Identifiers, which each copy has of its own.
     #[must_use]
-    #[doc(hidden)]
     pub fn identifier_bytes(&self) -> usize {
         size_of_val(self.identifiers.as_slice())
     }

@@ -207,7 +207,6 @@ pub enum Resend {
 
 impl Resend {
     /// Replaces the message of a PUBLISH with a reference to it.
-    #[doc(hidden)]
     pub fn unload(&mut self) {
         match self {
             Self::Publish { delivery, .. } => delivery.body.unload(),

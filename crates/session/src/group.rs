@@ -25,10 +25,10 @@
 
 mod borrower;
 mod classes;
-pub(crate) mod declines;
+mod declines;
 mod entries;
 mod failures;
-pub(crate) mod history;
+mod history;
 mod lender;
 mod lending;
 mod members;
@@ -38,19 +38,16 @@ mod queries;
 mod rows;
 mod stalls;
 pub mod suspended;
-pub(crate) mod turns;
+mod turns;
 mod version_8;
 
 pub use borrower::{Borrower, BorrowerState};
+pub use declines::{Declines, KeptBacklog};
+pub use history::History;
 pub use lender::{Extent, Input, Lender, Loss, Output, Queues};
 pub use protocol::{Grant, Group, Job, Loan, MemberId, Outcome, Report, Status, grant_of};
 pub use rows::{
     Death, Entry, GroupRow, Isolation, Member, MemberSubscription, Phase, Policy, Row, RowError,
     Rows,
 };
-
-/// The former name of [`MemberSubscription`].
-#[deprecated(note = "renamed to `MemberSubscription`")]
-pub type Seat = MemberSubscription;
-// The former name. Variants cannot be imported through a type alias, so this is a re-export.
-pub use rows::Isolation as Focus;
+pub use turns::{Turns, narrowed};

@@ -68,17 +68,9 @@ pub use delivery::{Body, BodyRef, Delivery, StoredMessage, remaining_expiry_s};
 pub use event::{DropCause, Input, Output, Resend, Subscription};
 pub use expiry::ConnectionState;
 pub use limits::{Lookahead, NARROW_WINDOW, QueueOverflow, SessionLimits};
+pub use long_filters::{ORDINARY_FILTER_BYTES, excess_bytes};
 pub use parts::{
     DeliveryParts, DeliveryPhase, DeliveryRecord, PartsError, SessionMeta, SessionParts,
 };
 pub use session::Session;
 pub use subscriptions::effective_qos;
-
-/// Items for the other crates of this workspace. Like all hidden items, they may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::group::declines::{Declines, KeptBacklog};
-    pub use crate::group::history::History;
-    pub use crate::group::turns::{Turns, narrowed};
-    pub use crate::long_filters::{ORDINARY_FILTER_BYTES, excess_bytes};
-}

@@ -269,7 +269,6 @@ impl Sender {
     /// Returns the part of [`Self::acknowledgements`] that shows progress toward the client's jobs. A
     /// worker that hangs on a job may still acknowledge later messages of its other subscriptions.
     #[must_use]
-    #[doc(hidden)]
     pub fn acknowledgements_toward_jobs(&self) -> u64 {
         self.acknowledgements()
             .wrapping_sub(self.in_flight.received_past_jobs())
@@ -305,7 +304,6 @@ impl Sender {
 
     /// Returns the part of [`Self::live_backlog`] that waits for older values of retained topics.
     #[must_use]
-    #[doc(hidden)]
     pub fn held_backlog(&self) -> (usize, usize) {
         self.order.as_ref().map_or((0, 0), |it| it.backlog())
     }
@@ -313,7 +311,6 @@ impl Sender {
     /// Returns the memory of the messages that a transient session has assigned, and that wait for
     /// capacity in the output. O(window).
     #[must_use]
-    #[doc(hidden)]
     pub fn unsent_bytes(&self) -> usize {
         if self.is_hosted {
             return 0;
@@ -359,7 +356,6 @@ impl Sender {
     }
 
     /// Returns the positions of the deliveries that wait for the client's window or socket.
-    #[doc(hidden)]
     pub fn unsent_positions(&self) -> impl Iterator<Item = u64> {
         self.queue.iter().map(|it| it.position)
     }

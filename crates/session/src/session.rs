@@ -153,7 +153,6 @@ impl Session {
 
     /// Returns the memory of the Subscription Identifiers of the messages in flight.
     #[must_use]
-    #[doc(hidden)]
     pub fn inflight_identifier_bytes(&self) -> usize {
         self.outbound.in_flight_identifier_bytes()
     }
@@ -186,7 +185,6 @@ impl Session {
 
     /// Puts a loan in flight ahead of the queue, even beyond the window, and returns its position unless it has
     /// expired. Every queued delivery then has the next higher position, also in the owner's backlog.
-    #[doc(hidden)]
     pub fn send_loan(
         &mut self,
         now: Timestamp,
@@ -198,7 +196,6 @@ impl Session {
 
     /// Returns the number of loans in flight after a position. O(deliveries in flight after it).
     #[must_use]
-    #[doc(hidden)]
     pub fn loans_after(&self, position: u64) -> usize {
         self.outbound.loans_after(position)
     }
@@ -210,7 +207,6 @@ impl Session {
 
     /// Frees the message and the Subscription Identifiers of a delivery in flight. Only for a session
     /// that ends with its connection, and so never sends a message again.
-    #[doc(hidden)]
     pub fn unload_in_flight(&mut self, position: u64) {
         self.outbound.unload(position);
     }

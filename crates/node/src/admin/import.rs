@@ -11,9 +11,8 @@ use raft_store::model::command::{ImportSession, QueuedMessage};
 use raft_store::{
     Command, Refusal, Response as ShardResponse, Settings, ShardId, StoredSession, group_queue_id,
 };
-use session::Subscription;
 use session::group::suspended;
-use session::internal::{ORDINARY_FILTER_BYTES, excess_bytes};
+use session::{ORDINARY_FILTER_BYTES, Subscription, excess_bytes};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 

@@ -43,8 +43,7 @@ use router::SubscriptionIndex;
 use session::group::{
     Group, Input, Lender, Loan, Loss, MemberId, Output, Phase, Queues, Report, Row,
 };
-use session::internal::excess_bytes;
-use session::{Body, DropCause};
+use session::{Body, DropCause, excess_bytes};
 
 use self::borrowers::HostedBorrower;
 pub use self::grace::MemberWithLoans;

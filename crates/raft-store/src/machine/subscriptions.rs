@@ -3,8 +3,7 @@
 
 use codec::{ClientId, Qos, RetainHandling, TopicFilter};
 use session::group::suspended;
-use session::internal::excess_bytes;
-use session::{Input, Output, Session, Subscription};
+use session::{Input, Output, Session, Subscription, excess_bytes};
 
 use super::Machine;
 use super::routes::Change;

@@ -5,9 +5,9 @@ use std::num::NonZeroU32;
 
 use codec::{ClientId, Message, Qos, TopicFilter, TopicName};
 use session::group::{
-    BorrowerState, Entry, Group, GroupRow, Member, MemberId, MemberSubscription, Report,
+    BorrowerState, Declines, Entry, Group, GroupRow, History, Member, MemberId, MemberSubscription,
+    Report, Turns,
 };
-use session::internal::{Declines, History, Turns};
 
 use crate::model::command::Targets;
 use crate::model::ids::{Epoch, Holder, Incarnation, NodeId, ShardId};

@@ -145,7 +145,6 @@ impl Borrower {
 
     /// Asks for the jobs that the member has declined, because its rights or its connection have
     /// changed.
-    #[doc(hidden)]
     pub fn withdraw_declines(&mut self) {
         self.withdraws_declines = true;
         self.is_changed = true;

@@ -38,7 +38,6 @@ pub struct Declines {
 
 impl Lender {
     /// Returns what affects the declines in a group.
-    #[doc(hidden)]
     #[must_use]
     pub fn declines(&self, group: &Group) -> Option<&Declines> {
         Some(&self.groups.get(group)?.declines)

@@ -55,7 +55,6 @@ impl Entry {
 impl History {
     /// Returns whether the member may borrow another suspect job.
     #[must_use]
-    #[doc(hidden)]
     pub fn admits_suspect(&self) -> bool {
         self.suspects.len() < 2_usize.saturating_pow(self.acknowledged_suspects)
     }

@@ -32,7 +32,6 @@ pub struct History {
 impl Lender {
     /// Changes from the rules of cluster version 8, with which every lender starts, to the current
     /// ones.
-    #[doc(hidden)]
     pub fn start_current_rules(
         &mut self,
         now: Timestamp,
@@ -48,7 +47,6 @@ impl Lender {
     }
 
     /// Completes [`Self::restore`] for a lender that had started the current rules.
-    #[doc(hidden)]
     pub fn restore_current_rules(
         &mut self,
         histories: BTreeMap<MemberId, History>,
@@ -74,7 +72,6 @@ impl Lender {
     }
 
     /// Returns the history of a member.
-    #[doc(hidden)]
     #[must_use]
     pub fn history(&self, id: MemberId) -> Option<&History> {
         self.accounts.get(&id).map(|it| &it.history)

@@ -248,7 +248,6 @@ impl Lender {
     }
 
     /// Returns the sum of [`excess_bytes`] over the seats of all members.
-    #[doc(hidden)]
     #[must_use]
     pub fn seat_filter_bytes(&self) -> usize {
         self.seat_filter_bytes

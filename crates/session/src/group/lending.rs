@@ -68,7 +68,6 @@ impl Lender {
 
     /// Lends a few jobs of one group ahead of its turn, so that jobs for which a window is free do
     /// not count toward the limits of its queue. Returns the units spent.
-    #[doc(hidden)]
     pub fn lend_from(
         &mut self,
         group: &Group,

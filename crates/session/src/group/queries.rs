@@ -66,7 +66,6 @@ impl Lender {
     }
 
     /// Returns whether a group is kept, or has a subscription that a new job is owed to.
-    #[doc(hidden)]
     #[must_use]
     pub fn takes_jobs(&self, group: &Group) -> bool {
         let Some(state) = self.groups.get(group) else {
@@ -80,7 +79,6 @@ impl Lender {
 
     /// Returns the members that get loans from a group or still have some, each with the number of
     /// its loans.
-    #[doc(hidden)]
     #[must_use]
     pub fn borrowers_of(&self, group: &Group) -> BTreeMap<MemberId, usize> {
         let Some(state) = self.groups.get(group) else {

@@ -28,7 +28,6 @@ impl Lender {
     ///
     /// No stalled member counts as keeping a group alive, so any number of them may be disconnected
     /// at once.
-    #[doc(hidden)]
     pub fn replaceable_members(
         &self,
         has_queue: impl Fn(&Group) -> bool,
@@ -91,7 +90,6 @@ impl Lender {
     }
 
     /// Returns whether a group has a connected member besides a client.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_other_member(&self, group: &Group, client_id: &ClientId) -> bool {
         let Some(state) = self.groups.get(group) else {
@@ -103,7 +101,6 @@ impl Lender {
 
     /// Returns the members that have no active subscription, but are stalled or still have loans.
     /// Each comes with the groups of its loans. O(members).
-    #[doc(hidden)]
     pub fn departed_members(
         &self,
     ) -> impl Iterator<Item = (MemberId, impl Iterator<Item = &Group>)> {

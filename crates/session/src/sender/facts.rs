@@ -70,7 +70,6 @@ pub trait Facts {
     fn subscriptions_to(&self, topic: &TopicName) -> usize;
 
     /// Returns how many of [`Self::subscriptions_to`] have QoS 1 or 2.
-    #[doc(hidden)]
     fn queued_subscriptions_to(&self, topic: &TopicName) -> usize {
         self.subscriptions_to(topic)
     }

@@ -27,7 +27,6 @@ const ENDED_BYTES_MAX: usize = 4_096;
 
 /// A change of an unshared subscription that has taken effect in both the shard and the node.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct SubscriptionChange {
     /// The filter of the subscription.
     pub filter: TopicFilter,
@@ -132,7 +131,6 @@ impl Recent {
 
 impl Sender {
     /// Records the change of a hosted session's subscription, before any delivery that follows from it.
-    #[doc(hidden)]
     pub fn record_subscription(&mut self, now: Timestamp, change: SubscriptionChange) {
         let is_same_route = change.before.is_some() == change.after.is_some()
             && is_queued(change.before) == is_queued(change.after);

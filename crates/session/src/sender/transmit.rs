@@ -74,7 +74,6 @@ impl Sender {
     /// The *rank* of a delivery is its position minus the loans before it. A loan raises the positions
     /// of the queued deliveries, but not their ranks.
     #[must_use]
-    #[doc(hidden)]
     pub fn loans(&self) -> u64 {
         self.loans
     }

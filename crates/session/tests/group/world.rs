@@ -10,10 +10,9 @@ use std::time::Duration;
 use codec::{ClientId, Qos, Timestamp, TopicFilter};
 use session::BodyRef;
 use session::group::{
-    Borrower, Death, Grant, Group, Input, Job, Lender, Loan, Loss, MemberId, Outcome, Output,
-    Phase, Queues, Report, Row, Rows, Status,
+    Borrower, Death, Declines, Grant, Group, History, Input, Job, Lender, Loan, Loss, MemberId,
+    Outcome, Output, Phase, Queues, Report, Row, Rows, Status,
 };
-use session::internal::{Declines, History};
 
 /// How long after a change of its rights a worker asks for declined jobs to be kept.
 pub(crate) const KEEP: Duration = Duration::from_secs(8);

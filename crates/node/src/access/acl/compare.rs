@@ -6,8 +6,7 @@
 use std::borrow::Cow;
 
 use codec::{Qos, TopicFilter, TopicName};
-use router::internal::Relation;
-use router::overlap;
+use router::{Relation, overlap};
 
 use super::Rights;
 use super::list::Rule;

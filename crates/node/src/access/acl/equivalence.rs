@@ -6,8 +6,7 @@ use codec::{Qos, TopicFilter, TopicName};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use router::internal::Relation;
-use router::{covers, overlap};
+use router::{Relation, covers, overlap};
 
 use super::list::{Matching, Position, Rule};
 use super::placeholders::{Names, has_placeholder};

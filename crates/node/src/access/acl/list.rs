@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use router::internal::{Candidates, FilterIndex, Relation};
+use router::{Candidates, FilterIndex, Relation};
 use sha2::{Digest as _, Sha256};
 
 use super::placeholders::{Names, Placeholder, VariableLevels, has_placeholder};

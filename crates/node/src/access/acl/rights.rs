@@ -268,7 +268,7 @@ impl Acl {
 mod tests {
     use std::sync::Arc;
 
-    use router::internal::Relation;
+    use router::Relation;
 
     use super::*;
     use crate::access::acl::audiences::SEPARATE_AUDIENCES_MAX;

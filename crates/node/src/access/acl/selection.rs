@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use router::internal::{Candidates, Relation};
-use router::{covers, overlap};
+use router::{Candidates, Relation, covers, overlap};
 
 use super::list::{Effect, Matching, Position, Rule, RuleList};
 use super::placeholders::Names;

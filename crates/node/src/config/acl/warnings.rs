@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use router::internal::{FilterIndex, Relation};
+use router::{FilterIndex, Relation};
 
 use super::{AclRule, Permission, Who};
 use crate::base::pattern::matches_pattern;

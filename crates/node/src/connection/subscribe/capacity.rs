@@ -1,7 +1,7 @@
 //! Decides whether the cluster has the memory and the disk space for a subscription.
 
 use codec::TopicFilter;
-use session::internal::excess_bytes;
+use session::excess_bytes;
 
 use crate::connection::Connection;
 use crate::connection::session_store::SessionStore;

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use codec::{ClientId, Qos, TopicFilter};
-use session::group::{Borrower, Grant, Group, Job, Loan, MemberId, Outcome, Status, grant_of};
-use session::internal::narrowed;
+use session::group::{
+    Borrower, Grant, Group, Job, Loan, MemberId, Outcome, Status, grant_of, narrowed,
+};
 use session::{Delivery, Output, Session};
 
 use crate::machine::bodies::Referrers;

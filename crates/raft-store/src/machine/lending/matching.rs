@@ -3,9 +3,8 @@
 
 use codec::{ClientId, Qos, SubscriptionOptions};
 use router::{Subscription, SubscriptionIndex};
-use session::DropCause;
 use session::group::{Group, Job};
-use session::internal::excess_bytes;
+use session::{DropCause, excess_bytes};
 
 use super::queues::GroupQueue;
 use super::{Bounded, Lending};

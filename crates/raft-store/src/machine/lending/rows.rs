@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use session::group::{Group, Lender, Member, MemberId, Rows};
-use session::internal::{Declines, History};
+use session::group::{Declines, Group, History, Lender, Member, MemberId, Rows};
 
 use super::borrowers::HostedBorrower;
 use super::queues::GroupQueue;

@@ -7,10 +7,9 @@ use codec::{Timestamp, TopicName};
 use prost::Message;
 use session::BodyRef;
 use session::group::{
-    BorrowerState, Death, Entry, Grant, GroupRow, Isolation, Job, Member, MemberId,
-    MemberSubscription, Phase, Policy,
+    BorrowerState, Death, Declines, Entry, Grant, GroupRow, History, Isolation, Job, KeptBacklog,
+    Member, MemberId, MemberSubscription, Phase, Policy, Turns,
 };
-use session::internal::{Declines, History, KeptBacklog, Turns};
 
 use super::field::{
     client_id_from_proto, client_id_to_proto, holder_from_proto, holder_to_proto, narrow, present,

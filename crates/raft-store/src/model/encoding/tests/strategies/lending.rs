@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use session::BodyRef;
 use session::group::{
-    BorrowerState, Death, Entry, Grant, Group, GroupRow, Isolation, Job, Member, MemberId,
-    MemberSubscription, Outcome, Phase, Policy, Report, Status,
+    BorrowerState, Death, Declines, Entry, Grant, Group, GroupRow, History, Isolation, Job,
+    KeptBacklog, Member, MemberId, MemberSubscription, Outcome, Phase, Policy, Report, Status,
+    Turns,
 };
-use session::internal::{Declines, History, KeptBacklog, Turns};
 
 use super::*;
 use crate::model::command::Targets;
