@@ -45,11 +45,7 @@ const LINES: [Line; 5] = [
         workload: "500 pairs at 1 msg/s: CPU per message",
         unit: "us",
         figure: |runs| per_message(&runs.pairs),
-        // Release 0.2.0 saved CPU time here by delaying each message. A later baseline needs `Limits::cost`.
-        limits: Limits {
-            must: 2.8,
-            aim: 0.5,
-        },
+        limits: Limits::cost(0.5),
     },
     Line {
         workload: "one publisher that awaits each PUBACK: time per message",

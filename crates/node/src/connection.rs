@@ -74,7 +74,7 @@ use crate::connection::end::End;
 use crate::connection::inbox::Inbox;
 use crate::connection::lifecycle::Requests;
 use crate::connection::membership::Membership;
-use crate::connection::pending::{PendingPublishes, StoringPublishes};
+use crate::connection::pending::PendingPublishes;
 use crate::connection::queue_overhead::QueueOverhead;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::retained::RetainedReads;
@@ -128,8 +128,6 @@ pub(crate) struct Connection {
     routing: Routing,
     /// Whether queued messages may be older than those that a subscription now gets at QoS 0.
     has_lowered_qos: bool,
-    /// Below cluster version 9: retained PUBLISHes that are being stored, in order.
-    storing: StoringPublishes,
     /// SUBSCRIBEs and UNSUBSCRIBEs that are not yet acknowledged.
     subscriptions: PendingSubscriptions,
     /// Retained messages being read for new subscriptions.
@@ -198,7 +196,6 @@ impl Connection {
             queue_overhead: QueueOverhead::default(),
             sender,
             publishes: PendingPublishes::new(),
-            storing: StoringPublishes::default(),
             subscriptions: PendingSubscriptions::default(),
             retained,
             membership: None,

@@ -123,9 +123,7 @@ pub use applied::Applied;
 pub use bodies::BodyLookup;
 pub use catch_up::Outline;
 pub use expiry::ExpiryScan;
-pub use groups::{
-    GroupView, MemberView, SharedItem, group_of_queue, group_queue_id, is_group_queue,
-};
+pub use groups::{GroupView, MemberView, group_of_queue, group_queue_id, is_group_queue};
 pub use lending::{DeadJob, LentGroup, LentMember, MemberWithLoans};
 pub use load::StateError;
 pub use members::LaterReplica;

@@ -123,6 +123,6 @@ fn live(bytes: Bytes) {
             drop(TopicFilter::try_from(shared.filter.as_str()));
             drop(decode_message(shared.message));
         }
-        Some(ItemKind::SharedOutcome(_)) | None => {}
+        None => {}
     }
 }

@@ -240,12 +240,10 @@ async fn go_through(cluster: &mut Cluster, outage: Outage) {
     let alone = *alone;
     let keeper = ConnectOptions::persistent(format!("h-keeper-{outage:?}"), ProtocolVersion::V5);
     let mut client = Client::connect_any(&[cluster.mqtt(alone)], &keeper, cluster.history()).await;
-    client
-        .subscribe(&format!("h/h-{outage:?}-v3/kept"), Qos::ExactlyOnce)
-        .await;
-    client
-        .subscribe(&format!("h/h-{outage:?}-v5/kept"), Qos::ExactlyOnce)
-        .await;
+    for version in ["v3", "v5"] {
+        let topic = format!("h/h-{outage:?}-{version}/kept");
+        client.subscribe(&topic, Qos::ExactlyOnce).await;
+    }
     client.disconnect().await;
     let mut clients = Vec::new();
     for version in VERSIONS {

@@ -25,7 +25,6 @@ use crate::api::messages::{NewMessage, Published};
 use crate::api::problem::ProblemCode;
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::cluster::Cluster;
 use crate::cluster::forwarding::forwarded;
 use crate::cluster::proposal::propose;
 use crate::config::MqttConfig;
@@ -34,7 +33,7 @@ use crate::delivery::incarnation::LocalIncarnation;
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::registry::{LiveMessage, Source};
 use crate::delivery::routes::Routes;
-use crate::delivery::shared::{ShareResult, SharedMessage, SharedWaiter};
+use crate::delivery::shared::{SharedMessage, SharedWaiter};
 use crate::delivery::shared_choice::SharedRoute;
 use crate::delivery::waiter::{CommandWaiter, LiveWaiter};
 use crate::resources::overload::Reach;
@@ -227,14 +226,7 @@ async fn forward(
         let detail = format!("the message was not published: {}", resource.advice());
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     }
-    let is_logged = message.retain && broker.cluster.logs_messages();
-    let retained_version = if message.retain && !is_logged {
-        Some(store(&broker.cluster, local, &publisher, message).await?)
-    } else {
-        None
-    };
-    // A subscription made while the message was stored must receive it live.
-    let routes = routes.filter(|_| !message.retain).unwrap_or_else(route);
+    let routes = routes.unwrap_or_else(route);
     // The mailbox only receives one response per destination, and never a message.
     let limits = LiveLimits {
         messages_max: 1,
@@ -250,10 +242,10 @@ async fn forward(
         outcome: Outcome::default(),
     };
     let delivered = async {
-        if is_logged {
+        if message.retain {
             sending.log(message, routes).await?;
         } else {
-            sending.send(message, routes, retained_version);
+            sending.send(message, routes);
         }
         sending.await_responses().await;
         Ok(())
@@ -286,25 +278,6 @@ async fn wait_for_turn(local: &LocalIncarnation, message: &Message) -> Result<()
             "the message was not published: the cluster is still writing earlier messages; retry later",
         )
     })
-}
-
-async fn store(
-    cluster: &Cluster,
-    local: &LocalIncarnation,
-    publisher: &ClientId,
-    message: &Message,
-) -> Result<u64, Problem> {
-    let command = Command::SetRetained(command::SetRetained {
-        client_id: publisher.clone(),
-        epoch: None,
-        message: cluster.to_retain(message),
-        limits: cluster.retained_limits(),
-    });
-    let response = propose(local, cluster.shard_of_topic(&message.topic), &command).await?;
-    if let ShardResponse::RetainedSet { version } = response {
-        return Ok(version);
-    }
-    Err(not_stored(&response))
 }
 
 fn not_stored(response: &ShardResponse) -> Problem {
@@ -369,13 +342,13 @@ impl Sending<'_> {
         Ok(())
     }
 
-    fn send(&mut self, message: &Message, routes: Routes, retained_version: Option<u64>) {
+    fn send(&mut self, message: &Message, routes: Routes) {
         for shard in routes.shards {
             let command = Command::Publish(command::Publish {
                 client_id: self.publisher.clone(),
                 epoch: NEVER_FENCED,
                 message: message.clone(),
-                retained_version,
+                retained_version: None,
                 logging: None,
             });
             let waiter = CommandWaiter::Connection {
@@ -388,19 +361,19 @@ impl Sending<'_> {
         }
         for node in routes.nodes {
             if node == self.broker.cluster.node {
-                self.deliver_locally(message, retained_version);
+                self.deliver_locally(message);
             } else {
-                self.send_to(node, message, retained_version);
+                self.send_to(node, message);
             }
         }
         self.share(message, routes.shared);
     }
 
-    fn deliver_locally(&mut self, message: &Message, retained_version: Option<u64>) {
+    fn deliver_locally(&mut self, message: &Message) {
         let live_message = LiveMessage {
             message,
             expires_at: clock::expires_at(message),
-            retained_version,
+            retained_version: None,
             since: None,
         };
         let registry = &self.local.registry;
@@ -410,19 +383,14 @@ impl Sending<'_> {
         self.awaited = self.awaited.saturating_add(delivered.is_held.into());
     }
 
-    fn send_to(
-        &mut self,
-        node: raft_store::NodeId,
-        message: &Message,
-        retained_version: Option<u64>,
-    ) {
+    fn send_to(&mut self, node: raft_store::NodeId, message: &Message) {
         let Some(link) = self.local.links.get(&node) else {
             return;
         };
         let encoded = encode_message(message);
         let bytes = encoded.len();
         let publisher = (&self.publisher, NEVER_FENCED);
-        let item = (self.local).live_publish(publisher, encoded, retained_version);
+        let item = (self.local).live_publish(publisher, encoded);
         self.awaited = self.awaited.saturating_add(1);
         self.outcome.matched = true;
         let waiter = LiveWaiter::new(Arc::clone(&self.mailbox), TAG);
@@ -469,10 +437,7 @@ impl Sending<'_> {
                 self.outcome.matched |= *matched > 0;
                 self.outcome.refused |= *rejected;
             }
-            Mail::Shared { outcome, .. } => {
-                self.outcome.matched |= matches!(outcome, ShareResult::Placed | ShareResult::Full);
-                self.outcome.refused |= *outcome == ShareResult::Full;
-            }
+            Mail::Received { .. } => self.outcome.matched = true,
             Mail::FannedOut { rejected, .. } => {
                 self.outcome.matched = true;
                 self.outcome.refused |= *rejected;
@@ -480,7 +445,6 @@ impl Sending<'_> {
             // `Mail::Released` or `Mail::FannedOut` follows.
             Mail::Held { .. } => return,
             Mail::Answer { .. }
-            | Mail::Received { .. }
             | Mail::Released { .. }
             | Mail::Visible { .. }
             | Mail::Delayed { .. }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use codec::{ClientId, Message, MessageProperties, Qos, TopicFilter, TopicName};
 use raft_store::model::command;
-use raft_store::{Command, Epoch, NodeId, Response, ShardId, encode_message};
+use raft_store::{Command, Epoch, NodeId, Response, ShardId};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::load::Loads;
@@ -25,7 +25,6 @@ use crate::broker::Broker;
 use crate::cluster::Cluster;
 use crate::cluster::statistics::{self, Stored};
 use crate::delivery::incarnation::LocalIncarnation;
-use crate::delivery::registry::{LiveMessage, Source};
 
 /// The topic prefix reserved for the broker.
 const PREFIX: &str = "$SYS/";
@@ -77,7 +76,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         if !schedule.is_due(clock::now(), total.connections_opened, changed, is_read) {
             continue;
         }
-        for (topic, text) in publish(&broker, &local, texts).await {
+        for (topic, text) in publish(&broker, texts).await {
             published.insert(topic, text);
         }
     }
@@ -257,8 +256,8 @@ fn of_nodes(statistics: &StatisticsReply) -> [(&'static str, String); 9] {
     ]
 }
 
-/// Stores and forwards the messages. Returns those that were stored.
-async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec<(String, String)> {
+/// Stores and delivers the messages. Returns those that were stored.
+async fn publish(broker: &Broker, texts: Texts) -> Vec<(String, String)> {
     let Ok(client_id) = ClientId::new(PUBLISHER) else {
         return Vec::new();
     };
@@ -286,12 +285,8 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
                 continue;
             }
         };
-        for ((name, text, mut message), response) in messages.into_iter().zip(responses.iter()) {
-            if let Response::RetainedSet { version } = response {
-                broker.cluster.stamp(&mut message, &client_id, || None);
-                forward(&broker.cluster, local, &client_id, &message, *version);
-                stored.push((name, text));
-            } else if matches!(response, Response::Published { .. }) {
+        for ((name, text, _), response) in messages.into_iter().zip(responses.iter()) {
+            if matches!(response, Response::Published { .. }) {
                 stored.push((name, text));
             }
         }
@@ -299,17 +294,9 @@ async fn publish(broker: &Broker, local: &LocalIncarnation, texts: Texts) -> Vec
     stored
 }
 
-/// Returns the command that stores a message and, from cluster version 9 on, also delivers it.
+/// Returns the command that stores and delivers a message.
 fn store_command(cluster: &Cluster, client_id: &ClientId, mut message: Message) -> Command {
     let client_id = client_id.clone();
-    if !cluster.logs_messages() {
-        return Command::SetRetained(command::SetRetained {
-            client_id,
-            epoch: None,
-            message,
-            limits: cluster.retained_limits(),
-        });
-    }
     cluster.stamp(&mut message, &client_id, || None);
     let logging = command::Logging {
         expiry_max_s: None,
@@ -322,38 +309,6 @@ fn store_command(cluster: &Cluster, client_id: &ClientId, mut message: Message) 
         retained_version: None,
         logging: Some(logging),
     })
-}
-
-/// Forwards a message that `SetRetained` has stored to the connected sessions on all nodes.
-fn forward(
-    cluster: &Cluster,
-    local: &LocalIncarnation,
-    publisher: &ClientId,
-    message: &Message,
-    version: u64,
-) {
-    let routes = local.routes.route(publisher, message);
-    for node in routes.nodes {
-        if node == cluster.node {
-            let live_message = LiveMessage {
-                message,
-                expires_at: None,
-                retained_version: Some(version),
-                since: None,
-            };
-            local
-                .registry
-                .deliver(publisher, &live_message, Source::Unacknowledged);
-            continue;
-        }
-        let Some(link) = local.links.get(&node).filter(|link| !link.is_full()) else {
-            continue;
-        };
-        let message = encode_message(message);
-        let bytes = message.len();
-        let item = local.live_publish((publisher, NEVER_FENCED), message, Some(version));
-        link.send(item, bytes, None);
-    }
 }
 
 #[cfg(test)]

@@ -246,14 +246,12 @@ fn version_cell(node: &NodeSummary) -> String {
 
 /// Formats the state of a node, with its progress if it is joining or leaving.
 fn state_cell(node: &NodeSummary) -> String {
-    let state = &node.state;
-    match &node.membership {
-        Membership::Member => state.to_string(),
-        membership => {
-            let shards = counted(node.shards_voted_in, "shard");
-            format!("{membership}, voter in {shards}, {state}")
-        }
+    let (membership, state) = (&node.membership, &node.state);
+    if *membership == Membership::Member {
+        return state.to_string();
     }
+    let shards = counted(node.shards_voted_in, "shard");
+    format!("{membership}, voter in {shards}, {state}")
 }
 
 fn shard_table(shards: &[ShardSummary]) -> String {

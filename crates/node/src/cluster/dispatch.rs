@@ -46,8 +46,6 @@ pub(crate) struct Dispatch {
     propagated: Mutex<BTreeMap<NodeId, Incarnation>>,
     /// The retained messages that full queues have rejected recently.
     pub(crate) rejected_values: RejectedValues,
-    /// Whether every local replica is known to support logged messages.
-    pub(super) logs_messages: AtomicBool,
     /// Fences that can be lifted.
     pub(crate) fences: ExpiredFences,
     /// When this process started to observe incarnations.
@@ -78,7 +76,6 @@ impl Dispatch {
             fences: ExpiredFences::default(),
             started: Instant::now(),
             rejected_values: RejectedValues::default(),
-            logs_messages: AtomicBool::new(false),
             leads: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             outbox_taken: (0..shards).map(|_| AtomicU64::new(0)).collect(),
         }

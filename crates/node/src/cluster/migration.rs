@@ -1,25 +1,21 @@
-//! Keeps clients out until the data is at cluster version 8, and every group has its queue (decision 0037).
+//! Keeps clients out until the data is at [`SERVING_VERSION_MIN`], and every group has its queue (decision 0037).
 //!
 //! The nodes replay an older log under its own rules. Once they hold their leases, the leaders raise the
 //! version, move the queues of sessions to disk, and move the backlogs of groups (`groups/start.rs`). A new
 //! or restored cluster takes the same steps.
 //!
-//! Invariant: while a member runs an earlier release below version 8, this node raises no version, and so
-//! can be rolled back.
+//! Invariant: while a member runs an unsupported release, this node raises no version, and so can be
+//! rolled back.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use raft_store::transport::identify::Identification;
-use raft_store::{BATCH_FORMAT, Feature, IdentifyError, Joiner, Machine, NodeId, ShardId};
+use raft_store::{Joiner, Machine, NodeId, SERVING_VERSION_MIN, ShardId};
 use tokio::time::timeout;
 
 use crate::base::node_list::listed;
 use crate::cluster::Cluster;
 use crate::cluster::health::Check;
-
-/// The lowest cluster version at which this release serves clients.
-pub(crate) const SERVING_VERSION_MIN: u32 = Feature::GroupQueues.version();
 
 /// How often the progress is updated in the readiness check.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,23 +33,26 @@ impl Migration {
     }
 }
 
-/// Returns whether a peer runs a release that cannot share a cluster with this one.
-pub(crate) fn is_unsupported(peer: &Identification) -> bool {
-    match &peer.who {
-        Ok(who) => who.batch_format < SERVING_VERSION_MIN,
-        Err(error) => *error == IdentifyError::FirstRelease,
-    }
+/// Tells the operator how to upgrade a cluster in which `nodes` run an unsupported release.
+pub(crate) fn upgrade_advice(nodes: &[NodeId]) -> String {
+    format!(
+        "a release before 0.3.0 is running on {}, which allows no rolling upgrade to this release. \
+         Stop and upgrade all nodes, or first upgrade from 0.2.0 to 0.3.0 one node at a time. This \
+         node can still be rolled back",
+        listed(nodes)
+    )
 }
 
-/// Returns the peers that are running an earlier release.
-pub(crate) fn outdated_peers(cluster: &Cluster) -> Vec<NodeId> {
-    let fresh = cluster.config.cluster.node_down_after;
-    let mut peers = cluster.peers();
-    peers.retain(|peer| {
-        let format = cluster.reports.common_format([*peer].into_iter(), fresh);
-        (1..BATCH_FORMAT).contains(&format)
-    });
-    peers
+/// Returns whether every local replica has reached [`SERVING_VERSION_MIN`].
+pub(crate) fn has_serving_version(cluster: &Cluster) -> bool {
+    let mut shards = cluster.shards.iter();
+    shards.all(|shard| shard.overview().cluster_version >= SERVING_VERSION_MIN)
+}
+
+/// Returns whether the upgrade to 0.3.0 was never finalized. A leader of that release would wait for its
+/// grace period, so this node raises the version even if it does not lead.
+pub(crate) fn awaits_finalization(cluster: &Cluster) -> bool {
+    cluster.version() == SERVING_VERSION_MIN - 1
 }
 
 /// Returns whether the cluster has yet to rise to [`SERVING_VERSION_MIN`] from an earlier release's data.
@@ -67,16 +66,9 @@ pub(crate) fn obstacle(cluster: &Cluster) -> Option<String> {
     if cluster.migration.is_complete() || !has_older_data(cluster) {
         return None;
     }
-    let outdated = outdated_peers(cluster);
-    if outdated.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "an earlier release is running on {}, below cluster version {SERVING_VERSION_MIN}. Stop and upgrade all \
-         nodes. Run `holdfast upgrade finalize` on 0.2.0 instead only if no shared subscription has a \
-         backlog, because its migration can lose those messages. This node can still be rolled back",
-        listed(&outdated)
-    ))
+    let fresh = cluster.config.cluster.node_down_after;
+    let unsupported = cluster.reports.unsupported(fresh);
+    (!unsupported.is_empty()).then(|| upgrade_advice(&unsupported))
 }
 
 /// Returns whether the cluster may rise to [`SERVING_VERSION_MIN`] without a grace period. A node that
@@ -91,7 +83,8 @@ pub(crate) async fn complete(cluster: &Cluster) {
         |it: &Machine| it.is_lending() && !it.awaited().any(|it| matches!(it, Joiner::Shard(_)));
     let is_complete = || {
         let zero = cluster.shards.shard(ShardId::ZERO);
-        zero.is_some_and(|zero| zero.with_machine(is_joined))
+        has_serving_version(cluster)
+            && zero.is_some_and(|zero| zero.with_machine(is_joined))
             && cluster
                 .shards
                 .iter()

@@ -31,6 +31,8 @@ pub(crate) struct PeerReports {
     connect_errors: Mutex<BTreeMap<NodeId, String>>,
     /// The newest batch format that each peer supports, and when it was reported.
     formats: Mutex<BTreeMap<NodeId, (Instant, u32)>>,
+    /// The peers that run an unsupported release, and when they last responded.
+    unsupported: Mutex<BTreeMap<NodeId, Instant>>,
     /// The directory id that each last reported, until the cluster has an id.
     directories: Mutex<BTreeMap<NodeId, DirectoryId>>,
     /// The newest incarnation of each node whose end was logged.
@@ -171,6 +173,7 @@ impl PeerReports {
 
     /// Records the newest batch format that a peer supports, and its directory id if it has one.
     pub(crate) fn record_format(&self, peer: NodeId, format: u32, directory: Option<DirectoryId>) {
+        self.unsupported.lock().remove(&peer);
         let mut all = self.formats.lock();
         all.insert(peer, (Instant::now(), format));
         let mut all = self.directories.lock();
@@ -178,6 +181,18 @@ impl PeerReports {
             Some(directory) => all.insert(peer, directory),
             None => all.remove(&peer),
         };
+    }
+
+    /// Records that a peer runs a release that cannot share a cluster with this one.
+    pub(crate) fn record_unsupported(&self, peer: NodeId) {
+        self.unsupported.lock().insert(peer, Instant::now());
+    }
+
+    /// Returns the peers that have responded with an unsupported release within `fresh`.
+    pub(crate) fn unsupported(&self, fresh: Duration) -> Vec<NodeId> {
+        let all = self.unsupported.lock();
+        let recent = all.iter().filter(|(_, since)| since.elapsed() < fresh);
+        recent.map(|(peer, _)| *peer).collect()
     }
 
     /// Returns the directory id that a peer last reported.

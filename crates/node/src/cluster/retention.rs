@@ -1,10 +1,8 @@
 //! Where and within which limits retained messages are stored.
 
-use std::sync::atomic::Ordering;
-
 use codec::{Message, TopicName};
+use raft_store::ShardId;
 use raft_store::model::command::Logging;
-use raft_store::{Feature, ShardId};
 use router::covers;
 
 use crate::cluster::Cluster;
@@ -13,21 +11,6 @@ impl Cluster {
     /// Returns the shard that stores the retained message of a topic.
     pub(crate) fn shard_of_topic(&self, topic: &TopicName) -> ShardId {
         ShardId::of_topic(topic.as_str(), self.shards.count())
-    }
-
-    /// Returns whether one entry stores and delivers a retained message. Below cluster version 9, a node stores
-    /// the message with `SetRetained`, and routes it afterward.
-    pub(crate) fn logs_messages(&self) -> bool {
-        let is_known = &self.dispatch.logs_messages;
-        if !is_known.load(Ordering::Relaxed)
-            && self
-                .shards
-                .iter()
-                .all(|shard| shard.with_machine(|it| it.has(Feature::LoggedMessages)))
-        {
-            is_known.store(true, Ordering::Relaxed);
-        }
-        is_known.load(Ordering::Relaxed)
     }
 
     /// Returns the parameters for logging a message on a topic.
@@ -49,11 +32,6 @@ impl Cluster {
         shard.is_some_and(|shard| {
             shard.with_machine(|it| it.exceeds_retained_limits(message, logging))
         })
-    }
-
-    /// Returns the message to retain, with its expiry capped by `limits.retained_expiry`.
-    pub(crate) fn to_retain(&self, message: &Message) -> Message {
-        self.logging(&message.topic).value_of(message)
     }
 
     /// Returns the retained message limits of one shard: an equal share of the configured limits.

@@ -4,7 +4,7 @@ use codec::{PacketType, Qos};
 
 use crate::base::thresholds::Threshold;
 use crate::connection::Connection;
-use crate::connection::intake::{self, Blocked, RetainedPublishes, State, Subscribing};
+use crate::connection::intake::{self, Blocked, State, Subscribing};
 use crate::connection::order::EarlierMessages;
 use crate::connection::rate_limit::ClientRates;
 use crate::connection::session_store::SessionStore;
@@ -145,9 +145,6 @@ impl Connection {
             Some(Blocked::Lease | Blocked::Subscribing) => {
                 input_bytes < INPUT_BYTES_UNPROCESSED_MAX
             }
-            // The next value would take the proposer's next batch, and delay the queued copies of the
-            // stored ones by a commit. A subscriber's reply to a live copy could then overtake them.
-            Some(Blocked::Retained) if !self.storing.is_empty() => false,
             // Until a packet waits, only a read shows whether the client is still there.
             Some(_) => input_bytes == 0,
         };
@@ -209,15 +206,8 @@ impl Connection {
         let has_earlier_messages = is_qos2 && self.has_earlier_messages();
         let subscribing = self.subscribing();
         let (full_for_all, full_for_publish) = self.full_destinations();
-        let (config, storing) = (&self.broker.config, &self.storing);
         let mut state = State {
             has_unread_responses: self.has_unread_responses(),
-            retained: storing.newest.map(|newest| RetainedPublishes {
-                qos: newest.qos,
-                is_storing: !storing.is_empty(),
-                is_full: storing.is_full(config),
-                is_forwarding: self.publishes.has_upto(newest.tag),
-            }),
             waiting_message: match self.routing.awaited_receipt() {
                 Some(_) if !self.broker.cluster.liveness.lease.is_held() => Some(Blocked::Lease),
                 Some((peer, sent)) => Some(Blocked::Receipt(peer, sent)),
@@ -230,7 +220,7 @@ impl Connection {
             is_resuming: !self.session_store.is_resumed(),
             subscribing,
             has_many_subscribes: self.subscriptions.is_full(),
-            has_many_publishes: self.publishes.is_full(config),
+            has_many_publishes: self.publishes.is_full(&self.broker.config),
             full_for_all,
             full_for_publish,
             is_outbox_full: self.broker.resources.is_outbox_full(),

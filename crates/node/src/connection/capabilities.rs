@@ -115,9 +115,7 @@ impl Connection {
         cause: LossCause,
     ) {
         self.client.message_refused(topic, cause);
-        if let Some(packet_id) = packet_id
-            && !self.storing.delay_rejection((packet_id, qos, cause))
-        {
+        if let Some(packet_id) = packet_id {
             self.refuse_publish(packet_id, qos, cause);
         }
     }

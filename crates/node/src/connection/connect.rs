@@ -350,16 +350,11 @@ struct Opened {
 }
 
 impl Opened {
-    fn service(&self, cluster: &Cluster, client: &Client) -> Service {
-        let shard = cluster.shards.shard(client.shard);
-        if !self.hosted {
-            Service::Transient
-        } else if shard
-            .is_some_and(|shard| shard.with_machine(|it| it.serves_at_most_once(self.epoch)))
-        {
+    fn service(&self) -> Service {
+        if self.hosted {
             Service::Hosted
         } else {
-            Service::HostedBeforeVersion9
+            Service::Transient
         }
     }
 
@@ -428,7 +423,7 @@ async fn begin(
     local.registry.join(
         client.holder.connection,
         client.client_id.clone(),
-        opened.service(&broker.cluster, &client),
+        opened.service(),
         Arc::clone(&mailbox),
     );
     local

@@ -55,7 +55,7 @@ impl Connection {
     }
 
     pub(super) fn has_unrouted_message(&self) -> bool {
-        self.routing.waiting.is_some() || !self.storing.is_empty()
+        self.routing.waiting.is_some()
     }
 
     /// Returns whether all input has been processed, except for an incomplete packet.

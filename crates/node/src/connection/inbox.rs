@@ -309,10 +309,6 @@ impl Connection {
                 self.feed_and_send(live(delivery, granted, after), since)
             }
             Mail::Loan(lent) => self.on_loan(&lent.0, &lent.1),
-            Mail::Shared { tag, outcome } => self
-                .publishes
-                .shared(tag, outcome, self.broker.cluster.reports_full_queues())
-                .or_else(|refusal| self.on_refused(refusal)),
             Mail::Close(reason) => Err(End::by(reason)),
         }
     }
@@ -332,8 +328,7 @@ impl Connection {
             Response::RetainedDelivered { dropped } => self.on_retained_delivered(tag, *dropped),
             Response::RetainedSet { version } => {
                 match self.retained.barrier_completed(tag, *version) {
-                    Barrier::Unknown => return self.on_publish_response(tag, index, response),
-                    Barrier::OneOfSeveral => {}
+                    Barrier::Unknown | Barrier::OneOfSeveral => {}
                     Barrier::Last { read, newest } => self.start_read(read, newest),
                 }
                 Ok(())

@@ -22,8 +22,7 @@ pub(super) enum Blocked {
     /// when its socket ends. Keep Alive runs meanwhile.
     Output,
     /// The next packet must follow the client's logged messages, or a message waits for those on another
-    /// route. Ends when the shards have committed and forwarded them. Below cluster version 9, a change of
-    /// QoS also waits for their acknowledgements (see [`Self::InFlight`]).
+    /// route. Ends when the shards have committed and forwarded them.
     Retained,
     /// A message is logged once a peer has received this earlier one. Also ends when the peer is declared down.
     Receipt(NodeId, Sent),
@@ -73,8 +72,6 @@ pub(super) struct State {
     /// What an accepted message waits for. All later packets follow that message.
     pub(super) waiting_message: Option<Blocked>,
     pub(super) has_logged: bool,
-    /// Below cluster version 9, set from the connection's first retained PUBLISH on.
-    pub(super) retained: Option<RetainedPublishes>,
     pub(super) has_former_wills: bool,
     pub(super) has_earlier_messages: bool,
     pub(super) is_resuming: bool,
@@ -123,35 +120,6 @@ impl Subscribing {
     }
 }
 
-/// The progress of the client's retained PUBLISH packets.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RetainedPublishes {
-    /// The QoS of the newest.
-    pub(super) qos: Qos,
-    /// Whether any is being stored.
-    pub(super) is_storing: bool,
-    /// Whether no more may be stored concurrently.
-    pub(super) is_full: bool,
-    /// Whether the newest has been forwarded, and is not acknowledged yet.
-    pub(super) is_forwarding: bool,
-}
-
-impl RetainedPublishes {
-    /// Only another retained PUBLISH at the same QoS is stored concurrently. QoS 2 is excluded, because
-    /// a duplicate can be detected only after the earlier packets have been processed. Each QoS takes
-    /// its own route, so a change of QoS also waits for the acknowledgements.
-    fn precede(self, next: Peek<'_>) -> bool {
-        match (
-            next.is_retained_publish(),
-            next.publish_qos() == Some(self.qos),
-        ) {
-            (true, true) => self.is_storing && (self.qos == Qos::ExactlyOnce || self.is_full),
-            (true, false) => self.is_storing || self.is_forwarding,
-            (false, _) => self.is_storing,
-        }
-    }
-}
-
 /// Returns what the packet at the start of the input waits for, or `None` if it may be processed. The
 /// packet may be incomplete or absent.
 pub(super) fn decide(next: Peek<'_>, state: &State) -> Option<Blocked> {
@@ -171,13 +139,11 @@ pub(super) fn decide(next: Peek<'_>, state: &State) -> Option<Blocked> {
     // A PINGRESP shows a client that its retained QoS 0 messages are stored.
     let follows_logged =
         is_subscription || (kind == Some(PacketType::Pingreq) && !state.has_no_lease);
-    let follows_retained =
-        (follows_logged && state.has_logged) || state.retained.is_some_and(|it| it.precede(next));
     if state.has_unread_responses {
         Some(Blocked::Output)
     } else if state.waiting_message.is_some() {
         state.waiting_message
-    } else if follows_retained {
+    } else if follows_logged && state.has_logged {
         Some(Blocked::Retained)
     } else if is_publish && state.has_former_wills {
         Some(Blocked::FormerWills)
@@ -370,23 +336,10 @@ mod tests {
     }
 
     #[test]
-    fn only_retained_messages_at_one_qos_below_two_are_stored_concurrently() {
-        let behind = |qos, [is_storing, is_full, is_forwarding]: [bool; 3]| {
-            let retained = RetainedPublishes {
-                qos,
-                is_storing,
-                is_full,
-                is_forwarding,
-            };
-            waiting(Blocked::Retained, |it| it.retained = Some(retained))
-        };
+    fn only_subscriptions_and_pings_wait_for_logged_messages() {
         assert_eq!(
-            behind(Qos::AtLeastOnce, [true, false, false]),
-            all_but(&["r1"])
+            waiting(Blocked::Retained, |it| it.has_logged = true),
+            "subscribe unsubscribe ping"
         );
-        assert_eq!(behind(Qos::AtLeastOnce, [true, true, false]), all_but(&[]));
-        assert_eq!(behind(Qos::ExactlyOnce, [true, false, false]), all_but(&[]));
-        assert_eq!(behind(Qos::AtLeastOnce, [false, false, true]), "r0 r2");
-        assert_eq!(behind(Qos::AtLeastOnce, [false; 3]), "");
     }
 }

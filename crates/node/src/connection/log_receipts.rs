@@ -34,8 +34,7 @@ impl Connection {
         shard: ShardId,
         nodes: Vec<NodeId>,
     ) {
-        // Below cluster version 9, a peer may not know the request.
-        if !nodes.is_empty() && self.broker.cluster.logs_messages() {
+        if !nodes.is_empty() {
             self.publishes.unrequested.push_back(LogReceipts {
                 tag,
                 route,

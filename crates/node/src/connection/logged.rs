@@ -22,7 +22,6 @@ impl Connection {
             routes,
             ..
         } = accepted;
-        self.storing.newest = None;
         let (qos, logging) = (message.qos, self.broker.cluster.logging(&message.topic));
         // Neither a group nor the publisher's shard learns in time that the topic's shard rejects a message.
         if (route == Route::Relay || !routes.shared.is_empty())
@@ -104,7 +103,7 @@ impl Connection {
     /// Handles the shard's rejection of a message that exceeds the retained limits.
     pub(super) fn on_retained_full(&mut self, tag: u64) {
         let Some(topic) = self.routing.choice.logged_topic(tag) else {
-            return self.on_retained_response(tag, None);
+            return;
         };
         self.client.message_refused(topic, LossCause::RetainedFull);
         self.routing.choice.committed(tag);

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use codec::{PublishHeader, Qos, TopicFilter, TopicForm, encoded_publish_len};
 use liveness::Change;
-use raft_store::{Feature, GroupCommand, Machine, Shard, ShardId};
-use session::group::{Borrower, Loan, MemberId, Outcome, Status, grant_of, suspended};
-use session::internal::{Turns, narrowed};
+use raft_store::{GroupCommand, Machine, Shard, ShardId};
+use session::group::{
+    Borrower, Loan, MemberId, Outcome, Status, Turns, grant_of, narrowed, suspended,
+};
 use session::sender::Acknowledgement;
 use session::{Body, Delivery, Output, StoredMessage, Subscription};
 
@@ -407,9 +408,7 @@ impl Connection {
         if let Some(borrower) = self.borrower() {
             borrower.withdraw_declines();
         }
-        // At cluster version 8, declines expire.
-        let shard = self.session_store.shard(&self.broker, &self.client);
-        if shard.is_some_and(|shard| shard.with_machine(|it| it.has(Feature::JobRules))) {
+        if matches!(self.session_store, SessionStore::Hosted(_)) {
             self.propose_acknowledgements(Duration::ZERO);
             let command = GroupCommand::WithdrawDeclines(self.client.client_id.clone());
             let tag = self.tag();

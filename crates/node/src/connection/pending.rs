@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use codec::{Ack, Message, Packet, PacketId, ProtocolVersion, Qos, ReasonCode};
-use raft_store::Refusal;
 use session::Input;
 use tokio::time::Instant;
 
@@ -16,7 +15,6 @@ use crate::connection::end::End;
 use crate::connection::log_receipts::LogReceipts;
 use crate::connection::session_store::SessionStore;
 use crate::delivery::routes::Routes;
-use crate::delivery::shared::ShareResult;
 use crate::metrics::causes::LossCause;
 use crate::metrics::{count, sums};
 use crate::trace;
@@ -81,99 +79,6 @@ pub(super) struct PendingPublish {
     pub(super) since: Instant,
 }
 
-/// Retained PUBLISHes whose messages are being stored, in the order received. Later packets of
-/// other kinds wait for them (G4).
-#[derive(Debug, Default)]
-pub(super) struct StoringPublishes {
-    publishes: VecDeque<StoringPublish>,
-    bytes: usize,
-    /// Total length of their `rejected_after`.
-    rejected: usize,
-    /// The connection's newest retained PUBLISH, even if it has left this queue.
-    pub(super) newest: Option<NewestRetained>,
-}
-
-/// What a retained PUBLISH at another QoS must not overtake.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct NewestRetained {
-    pub(super) qos: Qos,
-    /// A tag that is at least that of its acknowledgement; 0 if it has none, or is not forwarded yet.
-    pub(super) tag: u64,
-}
-
-/// A retained PUBLISH whose message is being stored.
-#[derive(Debug)]
-pub(super) struct StoringPublish {
-    /// Tag that matches the response to this PUBLISH.
-    pub(super) tag: u64,
-    /// `None` at QoS 0.
-    pub(super) packet_id: Option<PacketId>,
-    /// The message that is being stored.
-    pub(super) message: Message,
-    /// When the PUBLISH arrived.
-    pub(super) since: Instant,
-    /// The shard's response, once known: the stored version, or `None` if the store is full.
-    pub(super) stored: Option<Option<u64>>,
-    /// The PUBLISHes that followed this one and were rejected. Their acknowledgements must follow
-    /// too [MQTT-4.6.0-2].
-    pub(super) rejected_after: Vec<(PacketId, Qos, LossCause)>,
-}
-
-impl StoringPublishes {
-    /// Returns whether no message is being stored.
-    pub(super) fn is_empty(&self) -> bool {
-        self.publishes.is_empty()
-    }
-
-    /// Returns whether the per-client limit on count or bytes is reached.
-    pub(super) fn is_full(&self, config: &Config) -> bool {
-        self.publishes.len().saturating_add(self.rejected)
-            >= usize::from(config.mqtt.receive_maximum)
-            || self.bytes >= IN_FLIGHT_BYTES_MAX
-    }
-
-    /// Returns the tag of the oldest message that is being stored.
-    pub(super) fn oldest_tag(&self) -> Option<u64> {
-        self.publishes.front().map(|oldest| oldest.tag)
-    }
-
-    /// Adds a PUBLISH whose message is being stored.
-    pub(super) fn begin(&mut self, publish: StoringPublish) {
-        let qos = publish.message.qos;
-        self.newest = Some(NewestRetained { qos, tag: 0 });
-        self.bytes = self.bytes.saturating_add(publish.message.memory_bytes());
-        self.publishes.push_back(publish);
-    }
-
-    /// Delays the acknowledgement of a rejected PUBLISH until the earlier ones have been stored.
-    /// Returns false if there are none.
-    pub(super) fn delay_rejection(&mut self, rejection: (PacketId, Qos, LossCause)) -> bool {
-        let Some(newest) = self.publishes.back_mut() else {
-            return false;
-        };
-        newest.rejected_after.push(rejection);
-        self.rejected = self.rejected.saturating_add(1);
-        true
-    }
-
-    /// Records the shard's response for the PUBLISH with this tag.
-    pub(super) fn record_response(&mut self, tag: u64, version: Option<u64>) {
-        let mut publishes = self.publishes.iter_mut();
-        if let Some(publish) = publishes.find(|publish| publish.tag == tag) {
-            publish.stored = Some(version);
-        }
-    }
-
-    /// Removes and returns the oldest PUBLISH if its shard has responded.
-    pub(super) fn pop_completed(&mut self) -> Option<(StoringPublish, Option<u64>)> {
-        let version = self.publishes.front()?.stored?;
-        let publish = self.publishes.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(publish.message.memory_bytes());
-        self.rejected = self.rejected.saturating_sub(publish.rejected_after.len());
-        Some((publish, version))
-    }
-}
-
 impl PendingPublish {
     /// Creates an entry that is not yet waiting for any response.
     pub(super) fn new(tag: u64, packet_id: PacketId, qos: Qos) -> Self {
@@ -235,12 +140,6 @@ impl PendingPublishes {
         self.publishes.is_empty() && self.releases.is_empty()
     }
 
-    /// Returns whether a PUBLISH with this tag or an earlier one is in flight.
-    pub(super) fn has_upto(&self, tag: u64) -> bool {
-        let oldest = self.publishes.front();
-        oldest.is_some_and(|oldest| oldest.tag <= tag)
-    }
-
     /// Returns the tag of the oldest PUBLISH or PUBREL in flight.
     pub(super) fn oldest_tag(&self) -> Option<u64> {
         let publish = self.publishes.front().map(|oldest| oldest.tag);
@@ -300,27 +199,6 @@ impl PendingPublishes {
         if let Some(publish) = self.find(tag) {
             publish.record_response();
             publish.matched = true;
-        }
-    }
-
-    /// Records the outcome for one shared subscription. For `report`, see
-    /// `PendingPublish::found_full_queue`.
-    pub(super) fn shared(
-        &mut self,
-        tag: u64,
-        outcome: ShareResult,
-        report: bool,
-    ) -> Result<(), Refusal> {
-        if let Some(publish) = self.find(tag) {
-            publish.record_response();
-            publish.matched |= matches!(outcome, ShareResult::Placed | ShareResult::Full);
-            if outcome == ShareResult::Full {
-                publish.found_full_queue(report);
-            }
-        }
-        match outcome {
-            ShareResult::Refused(refusal) => Err(refusal),
-            ShareResult::Placed | ShareResult::NoMember | ShareResult::Full => Ok(()),
         }
     }
 

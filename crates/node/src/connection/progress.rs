@@ -31,8 +31,7 @@ impl Connection {
         let oldest = self
             .publishes
             .oldest_tag()
-            .or_else(|| self.routing.choice.oldest_tag())
-            .or_else(|| self.storing.oldest_tag());
+            .or_else(|| self.routing.choice.oldest_tag());
         oldest.or_else(|| {
             let (received, _) = self.mailbox.traffic.bytes();
             let unprocessed = u64::try_from(self.wire.input.len()).unwrap_or(u64::MAX);

@@ -88,29 +88,15 @@ impl Connection {
         if let Err(resource) = self.broker.resources.admit_message(&message, reach) {
             return self.reject_for_shortage(packet_id, &message, resource);
         }
-        if message.retain && !self.broker.cluster.logs_messages() {
-            self.set_retained(packet_id, message);
-        } else {
-            let routes = routes.unwrap_or_else(|| self.route(&message));
-            self.send_in_order(Accepted {
-                packet_id,
-                message,
-                routes,
-                receipts: None,
-                charge: None,
-            });
-        }
+        let routes = routes.unwrap_or_else(|| self.route(&message));
+        self.send_in_order(Accepted {
+            packet_id,
+            message,
+            routes,
+            receipts: None,
+            charge: None,
+        });
         Ok(())
-    }
-
-    /// Forwards a new message to every shard and node that may have a subscriber.
-    pub(super) fn forward(
-        &mut self,
-        packet_id: Option<PacketId>,
-        message: Message,
-        retained_version: Option<u64>,
-    ) {
-        self.forward_to(self.route(&message), packet_id, message, retained_version);
     }
 
     fn route(&self, message: &Message) -> Routes {
@@ -118,23 +104,23 @@ impl Connection {
         routes.route(&self.client.client_id, message)
     }
 
+    /// Forwards a message that is not logged to every shard and node that may have a subscriber.
     pub(super) fn forward_to(
         &mut self,
         routes: Routes,
         packet_id: Option<PacketId>,
         message: Message,
-        retained_version: Option<u64>,
     ) {
         match (message.qos, packet_id, &self.session_store) {
             (Qos::ExactlyOnce, Some(packet_id), SessionStore::Hosted(_)) => {
-                self.receive_exactly_once(packet_id, message, routes, retained_version);
+                self.receive_exactly_once(packet_id, message, routes);
             }
             (Qos::AtLeastOnce | Qos::ExactlyOnce, Some(packet_id), _) => {
-                self.publish_everywhere(packet_id, &message, routes, retained_version);
+                self.publish_everywhere(packet_id, &message, routes);
             }
             // Only QoS 0 gets here: the decoder requires a packet ID at QoS 1 and 2.
             (Qos::AtMostOnce | Qos::AtLeastOnce | Qos::ExactlyOnce, _, _) => {
-                self.send_live(&message, &routes.nodes, None, retained_version);
+                self.send_live(&message, &routes.nodes, None);
                 self.send_shared(&message, routes.shared, None);
             }
         }
@@ -183,16 +169,10 @@ impl Connection {
 
     /// Sends a message directly to shards and nodes. Used at QoS 1, and at QoS 2 from a transient
     /// session.
-    fn publish_everywhere(
-        &mut self,
-        packet_id: PacketId,
-        message: &Message,
-        routes: Routes,
-        retained_version: Option<u64>,
-    ) {
+    fn publish_everywhere(&mut self, packet_id: PacketId, message: &Message, routes: Routes) {
         let (tag, bytes) = (self.tag(), in_flight_bytes(message, &routes));
-        self.propose_to_shards(tag, message, &routes.shards, retained_version);
-        let (receipts, here) = self.send_live(message, &routes.nodes, Some(tag), retained_version);
+        self.propose_to_shards(tag, message, &routes.shards);
+        let (receipts, here) = self.send_live(message, &routes.nodes, Some(tag));
         let groups_tag = Some(self.tag());
         let groups = self.send_shared(message, routes.shared, groups_tag);
         let shard_count = u32::try_from(routes.shards.len()).unwrap_or(u32::MAX);
@@ -210,13 +190,7 @@ impl Connection {
     }
 
     /// Proposes one `Publish` per shard. All responses carry the same tag.
-    fn propose_to_shards(
-        &mut self,
-        tag: u64,
-        message: &Message,
-        shards: &[ShardId],
-        retained_version: Option<u64>,
-    ) {
+    fn propose_to_shards(&mut self, tag: u64, message: &Message, shards: &[ShardId]) {
         self.routing
             .choice
             .begin(tag, message, Route::Direct, shards.len());
@@ -225,7 +199,7 @@ impl Connection {
                 client_id: self.client.client_id.clone(),
                 epoch: self.client.epoch,
                 message: message.clone(),
-                retained_version,
+                retained_version: None,
                 logging: None,
             });
             let delay = self.local.delay_after(*shard, self.idle_time());
@@ -269,14 +243,13 @@ impl Connection {
         message: &Message,
         nodes: &[NodeId],
         tag: Option<u64>,
-        retained_version: Option<u64>,
     ) -> (u32, Delivered) {
         let mut remote = 0_u32;
         let mut here = Delivered::default();
         let (topic, mut encoded) = (&message.topic, None);
         for node in nodes {
             if *node == self.broker.cluster.node {
-                here = self.deliver_here(message, tag, retained_version);
+                here = self.deliver_here(message, tag);
                 continue;
             }
             let Some(link) = self.local.links.get(node) else {
@@ -291,7 +264,7 @@ impl Connection {
                 .clone();
             let bytes = (message.len()).saturating_add(self.client.client_id.as_str().len());
             let publisher = (&self.client.client_id, self.client.epoch);
-            let item = (self.local).live_publish(publisher, message, retained_version);
+            let item = (self.local).live_publish(publisher, message);
             let waiter = tag.map(|tag| {
                 remote = remote.saturating_add(1);
                 LiveWaiter::new(self.mailbox.clone(), tag)
@@ -314,12 +287,7 @@ impl Connection {
     }
 
     /// Delivers a message to this node's connected sessions.
-    fn deliver_here(
-        &mut self,
-        message: &Message,
-        tag: Option<u64>,
-        retained_version: Option<u64>,
-    ) -> Delivered {
+    fn deliver_here(&mut self, message: &Message, tag: Option<u64>) -> Delivered {
         let registry = &self.local.registry;
         if registry.is_fenced(&self.client.client_id, self.client.epoch) {
             return Delivered::default();
@@ -327,7 +295,7 @@ impl Connection {
         let live_message = LiveMessage {
             message,
             expires_at: clock::expires_at(message),
-            retained_version,
+            retained_version: None,
             since: Some(self.arrived),
         };
         let source = tag.map_or(Source::Unacknowledged, |tag| {
@@ -342,13 +310,7 @@ impl Connection {
 
     /// Handles QoS 2 from a hosted session. Its shard records the packet ID and queues the message
     /// for forwarding in one atomic step.
-    fn receive_exactly_once(
-        &mut self,
-        packet_id: PacketId,
-        message: Message,
-        routes: Routes,
-        retained_version: Option<u64>,
-    ) {
+    fn receive_exactly_once(&mut self, packet_id: PacketId, message: Message, routes: Routes) {
         if let SessionStore::Hosted(hosted) = &mut self.session_store {
             hosted.awaiting_pubrel.insert(packet_id);
         }
@@ -362,7 +324,7 @@ impl Connection {
             epoch: self.client.epoch,
             packet_id,
             message,
-            retained_version,
+            retained_version: None,
             targets: command::Targets {
                 shards: routes.shards,
                 nodes,
@@ -404,7 +366,7 @@ impl Connection {
     /// shard makes the final decision.
     fn acknowledge_duplicate(&mut self, packet_id: PacketId, message: Message) {
         if matches!(self.session_store, SessionStore::Hosted(_)) {
-            self.receive_exactly_once(packet_id, message, Routes::default(), None);
+            self.receive_exactly_once(packet_id, message, Routes::default());
             // The original recipients are no longer known, so never report No Matching Subscribers.
             self.publishes.last_matched();
             return;
@@ -416,7 +378,7 @@ impl Connection {
         });
     }
 
-    /// Handles the response to a `Publish`, `ReceiveExactlyOnce`, `SetRetained` or `Release`.
+    /// Handles the response to a `Publish`, `ReceiveExactlyOnce` or `Release`.
     pub(super) fn on_publish_response(
         &mut self,
         tag: u64,
@@ -453,10 +415,6 @@ impl Connection {
                 }
                 Ok(())
             }
-            Response::RetainedSet { version } => {
-                self.on_retained_response(tag, Some(*version));
-                Ok(())
-            }
             Response::RetainedFull => {
                 self.on_retained_full(tag);
                 Ok(())
@@ -475,6 +433,7 @@ impl Connection {
             | Response::Connected { .. }
             | Response::Subscribed { .. }
             | Response::Unsubscribed { .. }
+            | Response::RetainedSet { .. }
             | Response::RetainedDelivered { .. }
             | Response::Claimed { .. }
             | Response::TookOutbox { .. } => Ok(()),

@@ -36,7 +36,6 @@ use crate::delivery::waiter::CommandWaiter;
 mod filters;
 mod pages;
 mod reads;
-mod stores;
 pub(super) mod transit;
 
 pub(super) use filters::FilterRead;

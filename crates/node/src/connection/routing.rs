@@ -89,7 +89,7 @@ impl Connection {
         let charge = accepted.charge.take();
         match self.open_route(&mut accepted) {
             Some(Route::Direct) => {
-                self.forward_to(accepted.routes, accepted.packet_id, accepted.message, None)
+                self.forward_to(accepted.routes, accepted.packet_id, accepted.message)
             }
             Some(route @ (Route::Log | Route::Relay)) => self.log(accepted, route),
             None => {
@@ -123,10 +123,6 @@ impl Connection {
 
     /// Returns the route of a message, unless the message must wait.
     fn open_route(&mut self, accepted: &mut Accepted) -> Option<Route> {
-        // The cluster has reached version 9 while earlier values were being stored.
-        if !self.storing.is_empty() {
-            return None;
-        }
         let message = &accepted.message;
         let circumstances = Circumstances {
             is_recorded: self.is_recorded(message.qos),
@@ -228,10 +224,9 @@ impl Connection {
             .cluster
             .shards
             .shard(self.broker.cluster.shard_of_topic(&message.topic));
-        self.broker.cluster.logs_messages()
-            && shard.is_some_and(|shard| {
-                shard.with_machine(|it| it.retained_version(&message.topic).is_some())
-            })
+        shard.is_some_and(|shard| {
+            shard.with_machine(|it| it.retained_version(&message.topic).is_some())
+        })
     }
 
     fn has_outbox_items(&self) -> bool {

@@ -35,7 +35,6 @@ mod created;
 mod pending;
 mod permits;
 mod unsubscribe;
-mod version_8;
 
 pub(super) use pending::{PendingSubscriptions, filter_bytes};
 
@@ -69,8 +68,6 @@ impl SubscriptionQuota {
 
 impl Connection {
     pub(super) fn on_subscribe(&mut self, subscribe: Subscribe) -> Result<(), End> {
-        let changes = subscribe.subscriptions.iter();
-        self.check_planes(changes.map(|it| (&it.filter, Some(it.options.qos))))?;
         let mut reason_codes = Vec::with_capacity(subscribe.subscriptions.len());
         let mut accepted = Vec::new();
         let mut quota = self.quota(subscribe.subscriptions.len());

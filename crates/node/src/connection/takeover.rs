@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use codec::Qos;
 use futures::FutureExt as _;
-use raft_store::{Command, Feature, Machine, Response, ShardId};
+use raft_store::{Command, Machine, Response, ShardId};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -30,9 +30,6 @@ pub(super) async fn complete(cluster: &Cluster, local: &LocalIncarnation, client
     let Some(shard) = cluster.shards.shard(client.shard) else {
         return;
     };
-    if !shard.with_machine(|machine| machine.has(Feature::CompletedTakeovers)) {
-        return client.fence_former_connections(local);
-    }
     for pause_ms in CLOSING_PAUSES_MS {
         if !shard.with_machine(|machine| machine.has_former_connection(&client.client_id)) {
             // The former connection's last message may be in an entry that is still being dispatched.
@@ -71,7 +68,7 @@ pub(super) fn follow_logged_messages(
             .iter()
             .any(|shard| shard.with_machine(Machine::newest_retained_version) > 0)
     };
-    if broker.cluster.shards.count() == 1 || !broker.cluster.logs_messages() || !has_values() {
+    if broker.cluster.shards.count() == 1 || !has_values() {
         return wills;
     }
     let others = local.shards().filter(|shard| *shard != client.shard);
@@ -115,9 +112,6 @@ impl Connection {
     /// Publishes the QoS 0 messages that have arrived before a takeover, while the newer connection waits for
     /// the end of this one. A script connects again right after such messages, and cannot resend them.
     pub(super) async fn send_last_messages(&mut self) {
-        if !self.broker.cluster.logs_messages() {
-            return;
-        }
         self.wire.read_available();
         // The last pause is left for recording the end.
         let [pauses_ms @ .., _] = CLOSING_PAUSES_MS;

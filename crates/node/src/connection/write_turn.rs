@@ -73,7 +73,7 @@ impl Connection {
         let next = self.wire.peek();
         let qos = next.publish_qos()?;
         // A plain QoS 0 message can be logged, or kept waiting, only behind a message for a shard.
-        let follows_logged = self.routing.choice.has_logged() || !self.storing.is_empty();
+        let follows_logged = self.routing.choice.has_logged();
         if qos == Qos::AtMostOnce && !next.is_retained_publish() && !follows_logged {
             return None;
         }

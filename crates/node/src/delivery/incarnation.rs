@@ -13,7 +13,7 @@ use raft_store::{
     Command, ConnectionId, Dialer, Epoch, Forwarder, Holder, Incarnation, MemberTable, NodeId,
     Proposer, ProposerId, ShardId,
 };
-use session::internal::excess_bytes;
+use session::excess_bytes;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -263,14 +263,12 @@ impl LocalIncarnation {
         &self,
         (client_id, epoch): (&ClientId, Epoch),
         message: Bytes,
-        retained_version: Option<u64>,
     ) -> ItemKind {
         ItemKind::Publish(LivePublish {
             client_id: client_id.as_str().to_owned(),
             epoch: epoch.0,
             message,
-            retained_version,
-            applied: retained_version.map_or_else(Vec::new, |_| self.routes.applied().collect()),
+            retained_version: None,
             after: self.routes.logged.of(client_id),
         })
     }

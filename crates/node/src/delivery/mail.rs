@@ -7,7 +7,6 @@ use session::{Body, Delivery, Resend, Subscription};
 use tokio::time::Instant;
 
 use crate::delivery::backlog::Backlog;
-use crate::delivery::shared::ShareResult;
 
 /// A message for a connection's task.
 #[derive(Debug)]
@@ -22,6 +21,7 @@ pub(crate) enum Mail {
         response: Response,
     },
     /// A peer has received a live message, or never will because its incarnation has ended.
+    /// Also stands for the groups of a message that has expired before it was sent to them.
     Received {
         /// Tag of the request.
         tag: u64,
@@ -103,13 +103,6 @@ pub(crate) enum Mail {
     },
     /// A job of a shared subscription, and its message in shard 0.
     Loan(Box<(Loan, Body)>),
-    /// The outcome of a message that the connection published to a shared subscription.
-    Shared {
-        /// Tag of the request.
-        tag: u64,
-        /// The outcome for one group.
-        outcome: ShareResult,
-    },
     /// Close the connection, for this reason.
     Close(CloseReason),
 }
@@ -178,10 +171,7 @@ impl Mail {
     /// Returns how many of the connection's outstanding requests this mail completes.
     pub(crate) fn completed_requests(&self) -> u64 {
         match self {
-            Self::Answer { .. }
-            | Self::Received { .. }
-            | Self::Held { .. }
-            | Self::Shared { .. } => 1,
+            Self::Answer { .. } | Self::Received { .. } | Self::Held { .. } => 1,
             Self::Released { .. }
             | Self::FannedOut { .. }
             | Self::Visible { .. }
@@ -206,7 +196,6 @@ impl Mail {
             | Self::Received { .. }
             | Self::Held { .. }
             | Self::Released { .. }
-            | Self::Shared { .. }
             | Self::FannedOut { .. }
             | Self::Visible { .. }
             | Self::Delayed { .. }
@@ -247,7 +236,6 @@ impl Mail {
             | Self::QueueEmptied
             | Self::SendPubrel { .. }
             | Self::Live { .. }
-            | Self::Shared { .. }
             | Self::Close(_) => {}
         }
     }
@@ -270,7 +258,6 @@ impl Mail {
             | Self::Send { .. }
             | Self::SendPubrel { .. }
             | Self::Loan(_)
-            | Self::Shared { .. }
             | Self::Close(_) => return Backlog::default(),
         };
         Backlog::of_one(delivery.charged_bytes())

@@ -411,10 +411,7 @@ fn name_bytes(kind: &ItemKind) -> usize {
         ItemKind::Shared(shared) => shared.client_id.len().saturating_add(shared.filter.len()),
         ItemKind::Fence(fence) => fence.client_id.len(),
         // These have no message, so their senders specify their whole size.
-        ItemKind::Announcement(_)
-        | ItemKind::ReceiptRequest(_)
-        | ItemKind::Snapshot(_)
-        | ItemKind::SharedOutcome(_) => 0,
+        ItemKind::Announcement(_) | ItemKind::ReceiptRequest(_) | ItemKind::Snapshot(_) => 0,
     }
 }
 

@@ -77,8 +77,6 @@ pub(crate) enum Service {
     Transient,
     /// The messages that are published at QoS 0.
     Hosted,
-    /// The messages that are published or subscribed to at QoS 0.
-    HostedBeforeVersion9,
 }
 
 /// A message on the live plane.

@@ -183,18 +183,13 @@ impl RouteMap {
         tables.shared.place(filter, qos, tried, affinity)
     }
 
-    /// From now on, sends one copy of a QoS 1 or 2 message for all groups. Shard 0 must support that.
-    pub(crate) fn address_groups_together(&self) {
-        self.tables.read().shared.address_together();
-    }
-
     /// Applies the route changes of one log entry. Returns whether the entry changes routes,
     /// members or settings.
     pub(crate) fn take_routes<'a>(
         &self,
         effects: impl Iterator<Item = &'a Effect> + Clone,
     ) -> bool {
-        // A peer of 0.2.0 lists the start of the queues as a change, which a lease then waits for.
+        // All nodes must count the same entries, because a lease waits for the changes that peers list.
         let is_route = |effect: &Effect| {
             matches!(
                 effect,

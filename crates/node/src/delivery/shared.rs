@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use codec::{ClientId, Message, Qos, Timestamp, TopicFilter};
 use raft_store::{
-    Command, Epoch, NodeId, OutboxTarget, Refusal, Response, ShardId, encode_message,
-    is_every_group, model::command,
+    Command, Epoch, NodeId, OutboxTarget, Response, ShardId, encode_message, model::command,
 };
 use router::Affinity;
 
@@ -42,7 +41,7 @@ pub(crate) struct SharedMessage {
     pub(crate) waiter: Option<SharedWaiter>,
 }
 
-/// A connection that waits until a group has its message.
+/// A connection that waits until shard 0 has queued its QoS 1 or 2 message for all groups.
 #[derive(Debug)]
 pub(crate) struct SharedWaiter {
     /// Mailbox of the connection that waits.
@@ -53,7 +52,7 @@ pub(crate) struct SharedWaiter {
     pub(crate) idle: Duration,
 }
 
-/// The outcome of a shared subscription message, as reported to its publisher.
+/// The outcome of offering a message to one target of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ShareResult {
     /// A member has the message, or a shard or node is responsible for it.
@@ -62,8 +61,8 @@ pub(crate) enum ShareResult {
     NoMember,
     /// The queue of the group, or at QoS 0 that of every member, is full.
     Full,
-    /// The publisher's connection was taken over, or this incarnation has ended.
-    Refused(Refusal),
+    /// The publisher's connection was taken over.
+    Refused,
 }
 
 impl SharedMessage {
@@ -91,16 +90,14 @@ impl SharedMessage {
     }
 }
 
-/// Counts a loss, and reports the outcome to a publisher that waits.
-fn finish(waiter: Option<SharedWaiter>, outcome: ShareResult) {
-    match outcome {
-        ShareResult::Full => count::dropped(LossCause::QueueFull),
-        // For a publisher that waits, a group without members is one that does not match.
-        ShareResult::NoMember if waiter.is_none() => count::dropped(LossCause::NoMember),
-        ShareResult::NoMember | ShareResult::Placed | ShareResult::Refused(_) => {}
-    }
-    if let Some(SharedWaiter { mailbox, tag, .. }) = waiter {
-        mailbox.push(Mail::Shared { tag, outcome });
+impl ShareResult {
+    /// Counts the message as lost, unless it was placed or refused.
+    fn count_loss(self) {
+        match self {
+            Self::Full => count::dropped(LossCause::QueueFull),
+            Self::NoMember => count::dropped(LossCause::NoMember),
+            Self::Placed | Self::Refused => {}
+        }
     }
 }
 
@@ -109,7 +106,10 @@ impl LocalIncarnation {
     pub(crate) fn share(&self, shared: SharedMessage, mut target: Option<GroupTarget>) {
         if shared.expires_in_ms() == Some(0) {
             count::dropped(LossCause::Expired);
-            return finish(shared.waiter, ShareResult::Placed);
+            if let Some(SharedWaiter { mailbox, tag, .. }) = shared.waiter {
+                mailbox.push(Mail::Received { tag });
+            }
+            return;
         }
         let (mut tried, mut failure) = (Vec::new(), ShareResult::NoMember);
         while let Some(next) = target {
@@ -119,16 +119,14 @@ impl LocalIncarnation {
                 GroupTarget::Node(node) => self.offer_to_peer(node, &shared),
             };
             match outcome {
-                ShareResult::Placed | ShareResult::Refused(_) => {
-                    return finish(shared.waiter, outcome);
-                }
+                ShareResult::Placed | ShareResult::Refused => return,
                 ShareResult::Full => failure = outcome,
                 ShareResult::NoMember => {}
             }
             tried.push(next);
             target = self.next_target(&shared, &tried);
         }
-        finish(shared.waiter, failure);
+        failure.count_loss();
     }
 
     /// Takes an item from this node's lane in an outbox, and then offers its message. The claim comes
@@ -167,14 +165,12 @@ impl LocalIncarnation {
         let idle = shared.waiter.as_ref().map_or(Duration::ZERO, |it| it.idle);
         let waiter = match shared.waiter {
             // The shard responds as for a message to its sessions, and counts the losses itself.
-            Some(SharedWaiter { mailbox, tag, .. }) if is_every_group(&shared.filter) => {
-                CommandWaiter::Connection {
-                    mailbox,
-                    tag,
-                    since: None,
-                }
-            }
-            waiter => CommandWaiter::Shared(Box::new(ShardOffer(waiter))),
+            Some(SharedWaiter { mailbox, tag, .. }) => CommandWaiter::Connection {
+                mailbox,
+                tag,
+                since: None,
+            },
+            None => CommandWaiter::Shared,
         };
         self.propose_delayed(self.delay_after(shard, idle), shard, &command, waiter);
     }
@@ -183,7 +179,7 @@ impl LocalIncarnation {
     pub(crate) fn offer_here(&self, shared: &SharedMessage) -> ShareResult {
         let is_fenced = |epoch| self.registry.is_fenced(&shared.publisher, epoch);
         if shared.epoch.is_some_and(is_fenced) {
-            return ShareResult::Refused(Refusal::StaleEpoch);
+            return ShareResult::Refused;
         }
         if shared.message.qos != Qos::AtMostOnce {
             return ShareResult::NoMember;
@@ -208,7 +204,6 @@ impl LocalIncarnation {
             return ShareResult::Placed;
         }
         let item = LiveShared {
-            number: 0,
             client_id: shared.publisher.as_str().to_owned(),
             epoch: shared.epoch.map_or(0, |epoch| epoch.0),
             filter: shared.filter.as_str().to_owned(),
@@ -222,29 +217,12 @@ impl LocalIncarnation {
     }
 }
 
-/// The publisher of a message that was offered to a shard.
-#[derive(Debug)]
-pub(crate) struct ShardOffer(Option<SharedWaiter>);
-
-impl ShardOffer {
-    /// Handles the shard's response to the offer.
-    pub(crate) fn answered(self, response: &Response) {
-        let outcome = if let Response::Refused(refusal) = response {
-            ShareResult::Refused(*refusal)
-        } else if let Response::Published { rejected: true, .. } = response {
-            ShareResult::Full
-        } else if let Response::Published { matched: 1.., .. } = response {
-            ShareResult::Placed
-        } else {
-            if !matches!(response, Response::Published { .. }) {
-                tracing::error!(
-                    ?response,
-                    "unexpected shard response to a shared subscription message"
-                );
-            }
-            ShareResult::NoMember
-        };
-        finish(self.0, outcome);
+/// Counts the loss if shard 0 has not queued a message for which no publisher waits.
+pub(crate) fn count_unqueued(response: &Response) {
+    if let Response::Published { rejected: true, .. } = response {
+        ShareResult::Full.count_loss();
+    } else if let Response::Published { matched: 0, .. } = response {
+        ShareResult::NoMember.count_loss();
     }
 }
 

@@ -2,7 +2,7 @@
 //! has members, as far as this node knows.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 
 use codec::{Qos, TopicFilter, TopicName};
 use raft_store::{NodeId, RouteTarget, ShardId, every_group, shared_item_bytes};
@@ -16,6 +16,8 @@ pub(crate) enum GroupTarget {
     /// A node, for one of its connections.
     Node(NodeId),
 }
+
+static EVERY_GROUP: LazyLock<Option<Arc<TopicFilter>>> = LazyLock::new(every_group);
 
 /// A group that matches a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,8 +40,6 @@ enum Choice {
 pub(crate) struct SharedRoutes {
     table: SharedTable<RouteTarget, u32>,
     rotation: AtomicU64,
-    /// Set once shard 0 finds the groups of a message itself.
-    every_group: OnceLock<Option<Arc<TopicFilter>>>,
 }
 
 impl SharedRoutes {
@@ -62,8 +62,8 @@ impl SharedRoutes {
         }
     }
 
-    /// Returns the groups that match a message, each with its chosen target. Calls `affinity` once
-    /// per group.
+    /// Returns the groups that match a QoS 0 message, each with its chosen target, and calls `affinity`
+    /// once per group. At QoS 1 and 2, one route stands for all groups, which shard 0 finds itself.
     pub(crate) fn route(
         &self,
         topic: &TopicName,
@@ -71,9 +71,9 @@ impl SharedRoutes {
         affinity: impl Fn(&TopicFilter) -> Option<Affinity>,
     ) -> Vec<SharedRoute> {
         let mut routes = Vec::new();
-        let every_group = self.every_group.get().filter(|_| qos != Qos::AtMostOnce);
+        let every_group = EVERY_GROUP.as_ref().filter(|_| qos != Qos::AtMostOnce);
         self.table.for_each_group(topic, |mut filter, members| {
-            if let Some(Some(every_group)) = every_group {
+            if let Some(every_group) = every_group {
                 if !routes.is_empty() {
                     return;
                 }
@@ -89,7 +89,7 @@ impl SharedRoutes {
 
     /// Returns the [`shared_item_bytes`] of a message's separate routes, without advancing the rotation.
     pub(crate) fn item_bytes(&self, topic: &TopicName, qos: Qos) -> usize {
-        if qos != Qos::AtMostOnce && self.every_group.get().is_some() {
+        if qos != Qos::AtMostOnce {
             return 0;
         }
         let mut bytes = 0_usize;
@@ -108,11 +108,6 @@ impl SharedRoutes {
         affinity: Option<Affinity>,
     ) -> Option<GroupTarget> {
         self.target(self.table.members(filter), qos, tried, || affinity)
-    }
-
-    /// Makes [`Self::route`] return one route for all groups at QoS 1 and 2.
-    pub(crate) fn address_together(&self) {
-        self.every_group.get_or_init(every_group);
     }
 
     fn target(
@@ -251,7 +246,7 @@ mod tests {
         routes.remove(&filter, NODE, 1);
         let place = Some(GroupTarget::Node(NodeId(1)));
         let route = SharedRoute {
-            filter: Arc::new(filter.clone()),
+            filter: every_group().unwrap(),
             place: Some(GroupTarget::Shard(ShardId::ZERO)),
         };
         assert_eq!(routes.route(&topic, Qos::ExactlyOnce, |_| None), [route]);

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::delivery::mailbox::{Mail, Mailbox};
 use crate::delivery::receipt_window::Room;
-use crate::delivery::shared::{Claim, ShardOffer};
+use crate::delivery::shared::{Claim, count_unqueued};
 use crate::delivery::write_budget::Charge;
 
 /// Waits for the response to a command.
@@ -24,8 +24,8 @@ pub(crate) enum CommandWaiter {
         /// When the PUBLISH that the command forwards arrived.
         since: Option<Instant>,
     },
-    /// A message for a member of a shared subscription in that shard.
-    Shared(Box<ShardOffer>),
+    /// A message for a group, whose publisher does not wait.
+    Shared,
     /// An outbox item that this node is claiming for a member.
     Claim(Box<Claim>),
     /// A task that waits for the response.
@@ -44,7 +44,7 @@ impl Waiter for CommandWaiter {
                     response,
                 });
             }
-            Self::Shared(offer) => offer.answered(&response),
+            Self::Shared => count_unqueued(&response),
             Self::Claim(claimed) => claimed.answered(&response),
             // The task may have stopped waiting, in which case the response is not needed.
             Self::Task(task) => drop(task.send(response)),
@@ -73,7 +73,7 @@ impl CommandWaiter {
     pub(crate) fn since(&self) -> Option<Instant> {
         match self {
             Self::Connection { since, .. } => *since,
-            Self::Shared(_) | Self::Claim(_) | Self::Task(_) | Self::None => None,
+            Self::Shared | Self::Claim(_) | Self::Task(_) | Self::None => None,
         }
     }
 }

@@ -1,7 +1,6 @@
 //! The tasks that serve the queues of shared subscriptions (decision 0072).
 
 pub(crate) mod backlog;
-mod capacity;
 mod duties;
 mod grace;
 mod relay;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
-use raft_store::{BATCH_FORMAT, Command, Response, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Response, SERVING_VERSION_MIN, ShardId};
 
 use crate::base::{clock, ticks};
-use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
+use crate::cluster::{Cluster, migration};
 use crate::jobs::declarations::copy_declarations;
 use crate::jobs::queue_limits::log_queue_limits;
 use crate::jobs::session_expiry::expire_sessions;
@@ -79,6 +79,10 @@ async fn raise_version(jobs: &Jobs) {
                 commands = upgrade::raise(&jobs.cluster, version);
             }
             propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
+        } else if is_zero && version > known && migration::awaits_finalization(&jobs.cluster) {
+            let commands = upgrade::raise(&jobs.cluster, SERVING_VERSION_MIN);
+            // The next round retries after a failure.
+            drop(jobs.cluster.propose_idempotent(shard.id(), &commands).await);
         }
     }
     gauge!(CLUSTER_VERSION).set(f64::from(lowest));
@@ -100,6 +104,9 @@ async fn log_time(cluster: &Cluster, shard: ShardId) {
 
 /// Writes the parts of the leader's configuration on which all replicas must agree, where the log has others.
 pub(super) async fn log_configuration(jobs: &Jobs, shard: ShardId) {
+    if jobs.cluster.leased().is_none() || !migration::has_serving_version(&jobs.cluster) {
+        return;
+    }
     log_strategies(&jobs.cluster, shard).await;
     log_layout(&jobs.cluster, shard).await;
     log_queue_limits(jobs, shard).await;
@@ -114,7 +121,7 @@ async fn log_strategies(cluster: &Cluster, shard: ShardId) {
     };
     let wanted = &cluster.config.mqtt.shared_strategies;
     let change = replica.with_machine(|machine| machine.change_strategies(wanted));
-    if let Some(change) = change.filter(|_| cluster.leased().is_some())
+    if let Some(change) = change
         && propose_as_leader(cluster, shard, &[change]).await.first() == Some(&Response::Done)
     {
         tracing::info!(%shard, strategy = %wanted, "shared subscription strategy changed");

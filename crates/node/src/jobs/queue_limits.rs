@@ -1,7 +1,7 @@
 //! Writes the leader's queue limits to the log, so that they apply to every persistent session and
 //! are the same on every replica (decision 0067).
 
-use raft_store::{Command, Feature, QueueLimits, Response, ShardId};
+use raft_store::{Command, QueueLimits, Response, ShardId};
 
 use crate::base::thresholds::Threshold;
 use crate::cluster::proposal::propose_as_leader;
@@ -11,13 +11,9 @@ use crate::jobs::Jobs;
 /// Proposes the current limits of a shard that this node leads, if the log has other ones.
 pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
     let logged = jobs.cluster.shards.shard(shard).and_then(|replica| {
-        replica.with_machine(|machine| {
-            let logged = (machine.queue_limits(), machine.has(Feature::InFlightBound));
-            machine.maintains_queues().then_some(logged)
-        })
+        replica.with_machine(|it| it.maintains_queues().then(|| it.queue_limits()))
     });
-    let Some((logged, has_in_flight_bound)) = logged.filter(|_| jobs.cluster.leased().is_some())
-    else {
+    let Some(logged) = logged else {
         return;
     };
     let logged_share = logged.and_then(|logged| logged.disk_share_bytes);
@@ -37,7 +33,7 @@ pub(crate) async fn log_queue_limits(jobs: &Jobs, shard: ShardId) {
         bytes_max: limits.queue_bytes_max,
         overflow: limits.queue_overflow,
         disk_share_bytes: share.filter(|share| *share < limits.queue_bytes_max),
-        in_flight_max: in_flight_max(jobs).filter(|_| has_in_flight_bound),
+        in_flight_max: in_flight_max(jobs),
     };
     if logged == Some(wanted) {
         return;

@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_store::{Command, Feature, Layout, Response, ShardId};
+use raft_store::{Command, Layout, Response, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::Cluster;
@@ -52,20 +52,18 @@ pub(crate) async fn run(cluster: Arc<Cluster>, shard: ShardId) {
     }
 }
 
-/// Writes the leader's `storage.segment_messages` and `cluster.entry_work` to the shard's log, once
-/// every member supports them.
+/// Writes the leader's `storage.segment_messages` and `cluster.entry_work` to the shard's log.
 pub(crate) async fn log_layout(cluster: &Cluster, shard: ShardId) {
     let positive = |value| NonZeroU32::new(value).unwrap_or(NonZeroU32::MIN);
     let wanted = Layout {
         segment_messages: positive(cluster.config.storage.segment_messages),
         entry_work: positive(cluster.config.cluster.entry_work),
     };
-    let is_due = cluster.shards.shard(shard).is_some_and(|replica| {
-        replica.with_machine(|machine| {
-            machine.has(Feature::Layout) && machine.layout() != Some(wanted)
-        })
-    });
-    if !is_due || cluster.leased().is_none() {
+    let is_due = cluster
+        .shards
+        .shard(shard)
+        .is_some_and(|replica| replica.with_machine(|machine| machine.layout() != Some(wanted)));
+    if !is_due {
         return;
     }
     let responses = propose_as_leader(cluster, shard, &[Command::SetLayout(wanted)]).await;

@@ -1,17 +1,15 @@
 //! Wills: the leader of a session's shard publishes them when they are due (DESIGN section 6).
 //!
 //! `PublishWill` consumes a will and forwards its message in one step, so it is published once even
-//! if several leaders try. Below cluster version 9, a retained will is stored by a separate
-//! command, and again if the leader fails in between. A will that is no longer authorized is
-//! consumed without any target. While disk space is exhausted, a will reaches only the live plane.
+//! if several leaders try. A will that is no longer authorized is consumed without any target.
+//! While disk space is exhausted, a will reaches only the live plane.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use codec::{Qos, Timestamp};
 use raft_store::model::command;
-use raft_store::{Command, DueWill, Epoch, Machine, Response, Shard, ShardId};
+use raft_store::{Command, DueWill, Machine, Response, Shard, ShardId};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout_at};
 
@@ -39,34 +37,6 @@ const BATCH_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// No batch starts while the nodes have yet to claim this much of those items.
 const UNCLAIMED_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
-
-/// How a will is retained.
-#[derive(Clone, Copy)]
-enum Retention {
-    /// The will is not retained, or a limit has been reached.
-    None,
-    /// The entry that delivers the will stores it.
-    Logged(command::Logging),
-    /// A separate command has stored the will under this version.
-    Stored(u64),
-}
-
-impl Retention {
-    fn apply_to(self, publish: &mut command::PublishWill, skips_queues: bool) {
-        match self {
-            Self::None => {}
-            Self::Logged(logging) => {
-                publish.logging = Some(command::Logging {
-                    skips_queues,
-                    ..logging
-                });
-                publish.targets.shards.clear();
-                publish.targets.nodes.clear();
-            }
-            Self::Stored(version) => publish.retained_version = Some(version),
-        }
-    }
-}
 
 /// Publishes the due wills of a shard while this node leads it. Runs until the node stops.
 pub(crate) async fn publish_due(jobs: Arc<Jobs>, shard: ShardId) {
@@ -111,7 +81,6 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
     let is_full = count < due.len() || count == BATCH_MAX;
     due.truncate(count);
     let (due, denied) = authorize(jobs, due).await;
-    let stored = store_retained(jobs, &due).await;
     // Match under the lease, so that the table has every acknowledged subscription (G5).
     let Some(local) = cluster.serving() else {
         return false;
@@ -123,11 +92,6 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
         .map(|(at, (will, reason))| (at, will, Some(reason)))
         .collect();
     for will in &due {
-        let retention = match stored.get(&will.epoch) {
-            None if is_stored(cluster, will) => continue,
-            None => Retention::None,
-            Some(retention) => *retention,
-        };
         let mut routes = local.routes.route(&will.client_id, &will.message);
         let skips_queues =
             jobs.resources.disk.is_exhausted() && remove_queues(&mut routes, will.message.qos);
@@ -135,7 +99,15 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
             losses.push((commands.len(), will, None));
         }
         let mut publish = publish_will(cluster, &local, will, routes, now);
-        retention.apply_to(&mut publish, skips_queues);
+        if admit_retained(jobs, will) {
+            // The entry that stores the will also finds its sessions.
+            publish.logging = Some(command::Logging {
+                skips_queues,
+                ..cluster.logging(&will.message.topic)
+            });
+            publish.targets.shards.clear();
+            publish.targets.nodes.clear();
+        }
         commands.push(Command::PublishWill(publish));
     }
     match cluster.propose_idempotent(shard, &commands).await {
@@ -149,7 +121,7 @@ async fn publish_batch(jobs: &Jobs, shard: ShardId, replica: &Shard) -> bool {
                 }
                 record_loss(will, denial.map_or(LossCause::Disk, |_| LossCause::Acl));
             }
-            is_full && commands.len() == count
+            is_full
         }
         Err(error) => {
             tracing::debug!(%shard, %error, "failed to publish wills; retrying");
@@ -225,59 +197,16 @@ fn record_loss(will: &DueWill, reason: LossCause) {
     losses::record(&loss, true);
 }
 
-fn is_stored(cluster: &Cluster, will: &DueWill) -> bool {
-    will.message.retain && cluster.config.mqtt.retain_available
-}
-
-/// Decides how each retained will is stored. Wills that are missing from the result must be retried.
-async fn store_retained(jobs: &Jobs, due: &[DueWill]) -> BTreeMap<Epoch, Retention> {
-    let mut by_shard: BTreeMap<ShardId, Vec<&DueWill>> = BTreeMap::new();
-    let mut stored = BTreeMap::new();
-    for will in due.iter().filter(|will| is_stored(&jobs.cluster, will)) {
-        if let Err(exhausted) = jobs.resources.admit_retained_will(&will.message) {
-            record_loss(will, exhausted.loss_cause());
-            stored.insert(will.epoch, Retention::None);
-            continue;
-        }
-        if jobs.cluster.logs_messages() {
-            stored.insert(
-                will.epoch,
-                Retention::Logged(jobs.cluster.logging(&will.message.topic)),
-            );
-            continue;
-        }
-        let shard = jobs.cluster.shard_of_topic(&will.message.topic);
-        by_shard.entry(shard).or_default().push(will);
+/// Returns whether a will is stored as a retained message. Records the loss if a shortage prevents that.
+fn admit_retained(jobs: &Jobs, will: &DueWill) -> bool {
+    if !will.message.retain || !jobs.cluster.config.mqtt.retain_available {
+        return false;
     }
-    for (shard, wills) in by_shard {
-        let commands: Vec<Command> = wills
-            .iter()
-            .map(|will| {
-                Command::SetRetained(command::SetRetained {
-                    client_id: will.client_id.clone(),
-                    epoch: None,
-                    message: jobs.cluster.to_retain(&will.message),
-                    limits: jobs.cluster.retained_limits(),
-                })
-            })
-            .collect();
-        let responses = match jobs.cluster.propose_idempotent(shard, &commands).await {
-            Ok(responses) => responses,
-            Err(error) => {
-                tracing::debug!(%shard, %error, "failed to store retained wills; retrying");
-                continue;
-            }
-        };
-        for (will, response) in wills.iter().zip(responses.iter()) {
-            if let Response::RetainedSet { version } = response {
-                stored.insert(will.epoch, Retention::Stored(*version));
-            } else {
-                record_loss(will, LossCause::RetainedFull);
-                stored.insert(will.epoch, Retention::None);
-            }
-        }
+    if let Err(exhausted) = jobs.resources.admit_retained_will(&will.message) {
+        record_loss(will, exhausted.loss_cause());
+        return false;
     }
-    stored
+    true
 }
 
 /// Builds the command that consumes the will without sending it.

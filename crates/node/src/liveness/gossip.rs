@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use raft_store::storage::history::{DirectoryId, EntryId, Provenance};
 use raft_store::transport::identify::PROCESS;
-use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, Shard, ShardId};
+use raft_store::{BATCH_FORMAT, NodeId, ReplicaId, SERVING_VERSION_MIN, Shard, ShardId};
 use tonic::Status;
 
 use crate::base::proto::{CommittedEntry, Gossip, Serving};
 use crate::cluster::Cluster;
-use crate::cluster::migration::SERVING_VERSION_MIN;
 use crate::liveness::Monitor;
 use crate::liveness::encoding::{report_from_proto, report_to_proto};
 
@@ -73,7 +72,7 @@ pub(crate) fn check(
 ) -> Result<Gossip, Status> {
     let Some(gossip) = gossip.filter(|it| it.batch_format >= SERVING_VERSION_MIN) else {
         return Err(Status::unavailable(
-            "the release is older than 0.2.0: upgrade it",
+            "the release is older than 0.3.0: upgrade it",
         ));
     };
     if ReplicaId(gossip.replica) != cluster.shards.replica_of(peer) {

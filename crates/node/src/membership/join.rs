@@ -14,18 +14,19 @@ use raft_store::transport::identify::{
     Identification, IdentifyError, JoinAction, history_to_adopt, next_step, objection,
 };
 use raft_store::transport::local_history::Relation;
-use raft_store::{IdentifyClient, IdentifyService, Introduction, NodeId, Store};
+use raft_store::{
+    IdentifyClient, IdentifyService, Introduction, NodeId, SERVING_VERSION_MIN, Store,
+};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::base::node_list::listed;
 use crate::base::timestamp::rfc_3339;
 use crate::cluster::Reminder;
 use crate::cluster::health::{Check, Health};
-use crate::cluster::migration::{self, SERVING_VERSION_MIN};
+use crate::cluster::migration;
 use crate::error::StartError;
 use crate::membership::histories::judge;
 use crate::membership::histories::verdict::{Observations, Phase};
@@ -41,8 +42,7 @@ const STARTUP_GRACE: Duration = Duration::from_secs(3);
 /// How long a node that has voted before waits for responses from a majority. It then continues:
 /// nothing can be committed without a majority, and meanwhile it can report its state.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The HTTP/2 window, which limits unsolicited data: a leader of an earlier release keeps resending
-/// entries.
+/// The HTTP/2 window, which limits unsolicited data: a leader may keep resending entries.
 const WINDOW_BYTES: u32 = 64 << 10;
 /// How long peer connections may take to close. Peers then reconnect to the full service on the
 /// same port.
@@ -181,16 +181,12 @@ impl JoinCheck<'_> {
     fn unsupported_peers(&self, responses: &BTreeMap<NodeId, Identification>) -> Option<String> {
         let unsupported = responses
             .iter()
-            .filter(|(_, it)| migration::is_unsupported(it));
-        let unsupported = Vec::from_iter(unsupported.map(|(peer, _)| peer));
+            .filter(|(_, it)| it.who == Err(IdentifyError::Unsupported));
+        let unsupported = Vec::from_iter(unsupported.map(|(peer, _)| *peer));
         if unsupported.is_empty() || self.store.history().cluster_version() >= SERVING_VERSION_MIN {
             return None;
         }
-        Some(format!(
-            "a release before 0.2.0 is running on {}, which allows no rolling upgrade to this release. \
-             Stop and upgrade all nodes. This node has changed nothing, and can be rolled back",
-            listed(unsupported)
-        ))
+        Some(migration::upgrade_advice(&unsupported))
     }
 
     /// Records the history of each peer. Returns the responses except those from other clusters,

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_store::{Member, MemberTable, NodeId, Refusal, Response, ShardId};
+use raft_store::{Member, MemberTable, NodeId, Refusal, Response, SERVING_VERSION_MIN, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::change_error::ChangeError;
-use crate::cluster::migration::SERVING_VERSION_MIN;
 use crate::config::Peer;
 use crate::membership::members::set_members;
 use crate::membership::{Membership, upgrade};

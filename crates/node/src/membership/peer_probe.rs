@@ -13,12 +13,12 @@ use raft_store::storage::history::Provenance;
 use raft_store::transport::identify::{Identification, objection};
 use raft_store::transport::local_history::Relation;
 use raft_store::{
-    Command, IdentifyClient, IdentifyError, Introduction, NodeId, ReplicaId, ShardId,
+    Command, IdentifyClient, IdentifyError, Introduction, NodeId, ReplicaId, SERVING_VERSION_MIN,
+    ShardId,
 };
 use tokio::time::sleep;
 
 use crate::base::ticks;
-use crate::cluster::migration::{self, SERVING_VERSION_MIN};
 use crate::cluster::proposal::propose_as_leader;
 use crate::cluster::{Cluster, Reminder};
 use crate::membership::{Membership, join};
@@ -167,8 +167,8 @@ async fn problem(membership: &Membership, peer: NodeId) -> Option<String> {
             admit(&membership.cluster, who.replica).await;
         }
     }
-    if migration::is_unsupported(&response) {
-        return Some("runs a release before 0.2.0: upgrade its binary".to_owned());
+    if response.who == Err(IdentifyError::Unsupported) {
+        membership.cluster.reports.record_unsupported(peer);
     }
     let problem = response.problem(&own, peer);
     if problem.is_some() && has_moved(&membership.cluster, peer, &own).await {

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raft_store::storage::history::{DirectoryId, History, Origin, Provenance};
-use raft_store::{BATCH_FORMAT, Command, Machine, NodeId, ShardId};
+use raft_store::{BATCH_FORMAT, Command, Machine, NodeId, SERVING_VERSION_MIN, ShardId};
 use tokio::time::{sleep, timeout};
 
 use crate::api::cluster::ClusterVersion;
 use crate::base::clock;
 use crate::cluster::Cluster;
 use crate::cluster::change_error::ChangeError;
-use crate::cluster::migration::{self, SERVING_VERSION_MIN};
+use crate::cluster::migration;
 use crate::membership::Membership;
 
 /// How long `holdfast upgrade finalize` waits for the new cluster version.

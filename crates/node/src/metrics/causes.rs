@@ -257,7 +257,6 @@ pub(crate) enum CloseCause {
     Takeover,
     TokenExpired,
     Behind,
-    Upgrade,
 }
 
 impl CloseCause {
@@ -327,11 +326,6 @@ impl CloseCause {
                 "behind",
                 ReasonCode::UseAnotherServer,
                 "this node has fallen behind the cluster and missed messages; try another node",
-            ),
-            Self::Upgrade => row(
-                "upgrade",
-                ReasonCode::ServerBusy,
-                "the cluster was upgraded; reconnect to change this subscription",
             ),
             Self::NoQuorum => row(
                 "no_quorum",

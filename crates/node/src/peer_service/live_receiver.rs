@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use codec::{ClientId, Qos};
 use futures::FutureExt;
 use raft_store::{Epoch, Incarnation, NodeId, ShardId, decode_message};
 use tokio::sync::mpsc;
 use tokio::task::yield_now;
-use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::{OVER, announcements, client_id, filter};
@@ -19,7 +17,6 @@ use crate::base::proto::live_frame::Kind as FrameKind;
 use crate::base::proto::live_item::Kind as ItemKind;
 use crate::base::proto::{
     LiveAck, LiveFrame, LiveItem, LivePublish, LiveShared, PausedPublishers, ReceiptRequest,
-    SharedOutcome, SharedOutcomeKind,
 };
 use crate::cluster::Cluster;
 use crate::delivery::delayed_acks::{ReceiptUpdates, Receipts};
@@ -34,9 +31,6 @@ use crate::delivery::turn::Turn;
 const ITEMS_PER_ACK_MAX: u64 = 64;
 /// Maximum number of already buffered items that are processed together.
 const ITEMS_PER_BATCH_MAX: usize = 64;
-/// Below cluster version 9: how long a retained message waits for the local replicas. Then it may overtake older values
-/// that travel in the log, so that a lagging replica does not stop the stream.
-const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One incoming stream of one peer incarnation.
 pub(super) struct LiveReceiver {
@@ -61,7 +55,7 @@ impl LiveReceiver {
         let mut must_acknowledge = false;
         let mut paused = self.local.registry.debts.paused.watch();
         paused.mark_changed();
-        let (mut reported, mut overdue) = (BTreeSet::new(), Vec::new());
+        let mut reported = BTreeSet::new();
         loop {
             let frame = tokio::select! {
                 biased;
@@ -87,7 +81,6 @@ impl LiveReceiver {
             let batch = batch_from(frame, &mut frames)?;
             let taken = u64::try_from(batch.len()).unwrap_or(u64::MAX);
             upto = batch.last().map_or(upto, |item| item.sequence);
-            self.wait_for_replicas(&batch, &mut overdue).await;
             let was_long = self.local.registry.fan_out.is_long();
             self.take_in_turns(batch).await?;
             unacknowledged = unacknowledged.saturating_add(taken);
@@ -125,25 +118,6 @@ impl LiveReceiver {
             held,
             released,
             paused,
-        }
-    }
-
-    /// Waits until this node has applied what the sender of a retained message had. After a timeout,
-    /// nothing waits until the replicas have reached those positions, which `overdue` keeps.
-    async fn wait_for_replicas(&self, batch: &[LiveItem], overdue: &mut Vec<u64>) {
-        let routes = &self.cluster.dispatch.routes;
-        let has_applied = |needed: &[u64]| routes.applied().zip(needed).all(|(own, at)| own >= *at);
-        let needed = batch.iter().rev().find_map(|item| {
-            let Some(ItemKind::Publish(publish)) = &item.kind else {
-                return None;
-            };
-            Some(&publish.applied).filter(|applied| !applied.is_empty())
-        });
-        if let Some(needed) = needed.filter(|needed| !has_applied(needed) && has_applied(overdue)) {
-            let applied = routes.until(|| has_applied(needed));
-            if timeout(REPLICA_TIMEOUT, applied).await.is_err() {
-                overdue.clone_from(needed);
-            }
         }
     }
 
@@ -206,8 +180,6 @@ impl LiveReceiver {
                     .fence(client_id(&fence.client_id)?, Epoch(fence.epoch));
             }
             ItemKind::Shared(shared) => self.deliver_shared(shared)?,
-            // This release numbers no message, so no peer reports an outcome to it.
-            ItemKind::SharedOutcome(_) => {}
         }
         Ok(())
     }
@@ -227,10 +199,6 @@ impl LiveReceiver {
 
     /// Delivers a QoS 0 message to one local member of a shared subscription.
     fn deliver_shared(&self, shared: LiveShared) -> Result<(), Status> {
-        if shared.number > 0 {
-            self.decline_held(shared.number);
-            return Ok(());
-        }
         let message = decode_message(shared.message)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         self.local.offer_here(&SharedMessage {
@@ -242,19 +210,6 @@ impl LiveReceiver {
             waiter: None,
         });
         Ok(())
-    }
-
-    /// Declines a message that a peer of 0.2.0 has held since before cluster version 8. That peer then
-    /// passes the message to the queue of its group.
-    fn decline_held(&self, number: u64) {
-        let outcome = SharedOutcome {
-            incarnation: self.from.0,
-            number,
-            kind: SharedOutcomeKind::NoMember.into(),
-        };
-        if let Some(link) = self.local.links.get(&self.peer) {
-            link.send(ItemKind::SharedOutcome(outcome), 0, None);
-        }
     }
 
     fn deliver(&self, sequence: u64, publish: LivePublish) -> Result<(), Status> {

@@ -18,8 +18,7 @@ use crate::model::ids::{Epoch, Holder};
 impl Machine {
     /// Returns whether this shard serves the QoS 0 subscriptions of a connection. A connection from before
     /// cluster version 9 stays with its node, so that no message is lost when the version changes.
-    #[must_use]
-    pub fn serves_at_most_once(&self, connection: Epoch) -> bool {
+    pub(super) fn serves_at_most_once(&self, connection: Epoch) -> bool {
         self.first_served_epoch
             .is_some_and(|first| connection >= first)
     }

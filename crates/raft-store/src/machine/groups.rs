@@ -14,7 +14,7 @@ use session::group::{Group, Outcome};
 use session::{Delivery, DropCause, Input, Resend};
 
 use super::Machine;
-use crate::model::command::{Effect, MoveShared, OutboxTarget, Refusal, Response};
+use crate::model::command::{Effect, MoveShared, Refusal, Response};
 use crate::model::feature::Feature;
 use crate::model::paging::FREED_BODY;
 
@@ -52,17 +52,6 @@ pub struct MemberView {
     pub queued: u64,
     /// The size of the deliveries that were not sent.
     pub queued_bytes: u64,
-}
-
-/// A message for a shared subscription that waits in the outbox.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SharedItem {
-    /// Its number at its target.
-    pub number: u64,
-    /// The shared subscription.
-    pub filter: Arc<TopicFilter>,
-    /// The size of the message.
-    pub size_bytes: u32,
 }
 
 /// Returns the client ID of the session that queues for a declared group.
@@ -153,20 +142,6 @@ impl Machine {
             });
         }
         views
-    }
-
-    /// Returns the messages for shared subscriptions that wait for a target, oldest first.
-    #[must_use]
-    pub fn shared_items(&self, target: OutboxTarget, max: usize) -> Vec<SharedItem> {
-        let items = self.outbox.items(target, 0, max, usize::MAX);
-        let items = items.filter_map(|(number, item)| {
-            Some(SharedItem {
-                number,
-                filter: Arc::clone(item.share.as_ref()?),
-                size_bytes: item.body.size_bytes,
-            })
-        });
-        items.collect()
     }
 
     /// Returns the limits that the queue of a declared group was created with.

@@ -62,7 +62,7 @@ pub use message::{decode_message, encode_message, message_from_proto, message_to
 pub use record::{decode_body, decode_record, encode_record};
 pub use responses::{decode_responses, encode_responses};
 pub use segment::{decode_segment, encode_segment, queued_record};
-pub use wrapped::{unwrap_row, wrap_row};
+pub use wrapped::unwrap_row;
 
 /// A decoding failure, caused by a peer of another version, corruption or a bug.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,5 +1,9 @@
 //! The behavior that each cluster version enables.
 
+/// The lowest cluster version at which a node serves clients, and that its peers must support. Only the
+/// state machine knows the rules of lower versions, so that it can replay older logs.
+pub const SERVING_VERSION_MIN: u32 = 9;
+
 /// Behavior that a cluster uses only once every member supports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -15,8 +19,6 @@ pub enum Feature {
     Windows,
     /// A leader may propose `SetLayout`, which puts the queues of hosted sessions on disk.
     Layout,
-    /// Every node can verify a generated secret.
-    GeneratedSecrets,
     /// A stream may have several batches in flight.
     Pipelining,
     /// A read of retained messages evicts tracked topics instead of refusing live messages.
@@ -47,8 +49,6 @@ pub enum Feature {
     SeatRows,
     /// A group whose backlog has moved from its members keeps the room that they had, until it has drained.
     KeptRoom,
-    /// A backup wraps the rows that the CLI of release `031b394` cannot decode.
-    WrappedRows,
     /// A suspect job is lent beside others, a decline stands until it is withdrawn, loans pass a member's own
     /// queue, and one command reaches every matching group.
     JobRules,
@@ -73,11 +73,7 @@ impl Feature {
     pub const fn version(self) -> u32 {
         match self {
             Self::RetainedRests | Self::AnonymousAdoption => 4,
-            Self::ReplicaChecks
-            | Self::WillAuthors
-            | Self::Windows
-            | Self::Layout
-            | Self::GeneratedSecrets => 6,
+            Self::ReplicaChecks | Self::WillAuthors | Self::Windows | Self::Layout => 6,
             Self::Pipelining
             | Self::TrackedTopicEviction
             | Self::QueueMaintenance
@@ -89,7 +85,6 @@ impl Feature {
             | Self::SinkConfirmations
             | Self::SeatRows
             | Self::KeptRoom
-            | Self::WrappedRows
             | Self::JobRules
             | Self::LoggedMessages
             | Self::CompletedTakeovers

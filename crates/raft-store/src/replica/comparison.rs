@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::Replica;
 use super::consistent_view::consistent_view;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
-use crate::replica::snapshot::outgoing::{RowForm, read_parts};
+use crate::replica::snapshot::outgoing::read_parts;
 use crate::storage::type_config::{LeaderId, Vote};
 
 /// The hash of a shard's tables on this node at one entry.
@@ -100,12 +100,11 @@ impl Replica {
             }
             ControlFlow::Continue(())
         };
-        let failure =
-            match view.map(|view| read_parts(&view, self.shard, &vote, RowForm::Stored, record)) {
-                Ok(Ok(_)) => None,
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(error) => Some(error.to_string()),
-            };
+        let failure = match view.map(|view| read_parts(&view, self.shard, &vote, record)) {
+            Ok(Ok(_)) => None,
+            Ok(Err(error)) => Some(error.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
         if let Some(reason) = failure {
             tracing::warn!(
                 shard = self.shard.0,

@@ -31,8 +31,8 @@ pub const FORMAT: u32 = 1;
 const TABLES_FORMAT_7: u32 = 2;
 /// Likewise, from cluster version 8 on.
 const TABLES_FORMAT_8: u32 = 3;
-/// From cluster version 9 on, tables may also have packed rows.
-pub(crate) const TABLES_FORMAT_9: u32 = 4;
+/// Likewise, from cluster version 9 on.
+const TABLES_FORMAT_9: u32 = 4;
 
 /// An entry or record cannot be decoded by this version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

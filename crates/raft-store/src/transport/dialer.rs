@@ -250,11 +250,9 @@ impl Dialer {
         let all = others.chain([(first, Duration::ZERO, !has_candidates)]);
         let mut pending: FuturesUnordered<_> = all.map(ask).collect();
         while let Some((response, inquiry, is_listed)) = pending.next().await {
-            let is_found = match &response {
-                Ok(who) => self.is_expected(peer, replica, who),
-                Err(IdentifyError::FirstRelease) => is_listed,
-                Err(IdentifyError::OtherCluster(_) | IdentifyError::Unreachable(_)) => false,
-            };
+            let is_found = response
+                .as_ref()
+                .is_ok_and(|who| self.is_expected(peer, replica, who));
             if is_found {
                 self.with_route(peer, |route| route.found(&address, inquiry));
                 who = response;

@@ -47,7 +47,7 @@ pub struct Introduction {
     pub replica: ReplicaId,
     /// Whether its log is new, and is waiting to replace an earlier one.
     pub joins: bool,
-    /// The newest batch format that it can read; 0 if not reported.
+    /// The newest batch format that it can read.
     pub batch_format: u32,
     /// The replica ID of the requesting node, as known to the responder's cluster.
     pub yours: Option<ReplicaId>,
@@ -102,8 +102,8 @@ pub static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
 /// The reason why the node at an address was not identified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentifyError {
-    /// A node of the first release, which does not implement `Identify`.
-    FirstRelease,
+    /// A node of a release that cannot share a cluster with this one.
+    Unsupported,
     /// A node of another cluster, with its human-readable response.
     OtherCluster(String),
     /// The call failed, with the human-readable cause.
@@ -134,7 +134,12 @@ impl Identification {
                 ));
             }
             Ok(who) if who.node != peer => format!("this is node {}", who.node),
-            Ok(_) | Err(IdentifyError::FirstRelease) => return None,
+            Ok(_) => return None,
+            Err(IdentifyError::Unsupported) => {
+                return Some(format!(
+                    "at {address} runs a release before 0.3.0: upgrade its binary"
+                ));
+            }
             Err(IdentifyError::OtherCluster(who)) => who.clone(),
             Err(IdentifyError::Unreachable(reason)) => {
                 return Some(format!("is unreachable at {address}: {reason}"));
@@ -209,13 +214,6 @@ pub fn next_step(own: &Introduction, responses: &BTreeMap<NodeId, Identification
             return JoinAction::Wait(format!(
                 "node {peer} {problem}. This node's log is empty, so it is waiting for every node \
                  in cluster.peers: any of them may have the cluster's data"
-            ));
-        }
-        if answer.who == Err(IdentifyError::FirstRelease) {
-            return JoinAction::Wait(format!(
-                "node {peer} at {} runs an older version that cannot report whether this node was \
-                 a member. This node's log is empty, so it is waiting for that node to be upgraded",
-                answer.address
             ));
         }
     }
@@ -341,7 +339,7 @@ mod tests {
         let member = || Ok(introduction(2, true, &[1, 2, 3]));
         for other in [
             silent(),
-            Err(IdentifyError::FirstRelease),
+            Err(IdentifyError::Unsupported),
             Ok(introduction(1, false, &[])),
             Ok(introduction(1, true, &[1, 2, 3])),
         ] {
@@ -395,20 +393,32 @@ mod tests {
             adopted([&first, &member]).as_ref(),
             member.history.provenance.history()
         );
-        // A founder or a cluster of an earlier release.
+        // A founder or a cluster whose data has yet to be migrated.
         assert_eq!(adopted([&first, &introduction(2, true, &[])]), None);
         assert_eq!(adopted([&first, &introduction(2, true, &[1, 2, 3])]), None);
+    }
+
+    #[test]
+    fn a_peer_below_the_serving_version_is_unsupported() {
+        let of = |batch_format| {
+            Introduction::try_from(IdentifyReply {
+                batch_format,
+                ..introduction(3, true, &[]).into()
+            })
+        };
+        assert!(of(crate::SERVING_VERSION_MIN).is_ok());
+        let older = of(crate::SERVING_VERSION_MIN - 1);
+        assert_eq!(older, Err(IdentifyError::Unsupported));
     }
 
     #[test]
     fn a_replica_id_of_another_node_is_ignored() {
         let of = |replica| {
             let reply = IdentifyReply {
-                node: 3,
                 replica,
-                ..IdentifyReply::default()
+                ..introduction(3, true, &[]).into()
             };
-            Introduction::from(reply).replica
+            Introduction::try_from(reply).unwrap().replica
         };
         let later = ReplicaId::later(NodeId(3), 7);
         assert_eq!(of(later.0), later);
@@ -449,8 +459,8 @@ mod tests {
                 reason.starts_with("node 1 is unreachable at host-1:7400: Connection refused"),
                 "{reason}"
             );
-            let reason = waits_for(step(admitted, [Err(IdentifyError::FirstRelease), new()]));
-            assert!(reason.contains("an older version"), "{reason}");
+            let reason = waits_for(step(admitted, [Err(IdentifyError::Unsupported), new()]));
+            assert!(reason.contains("a release before 0.3.0"), "{reason}");
         }
     }
 

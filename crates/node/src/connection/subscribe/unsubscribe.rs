@@ -23,7 +23,6 @@ impl Connection {
             mut filters,
             ..
         } = unsubscribe;
-        self.check_planes(filters.iter().map(|filter| (filter, None)))?;
         // Without limited rights, a subscription is suspended only while it is being resumed.
         if self.client.rights.are_limited() || !self.subscriptions.is_empty() {
             self.unsubscribe_other_forms(&mut filters);

@@ -73,7 +73,6 @@ impl LiveConnection {
         let is_live = match self.service {
             Service::Transient => true,
             Service::Hosted => published == Qos::AtMostOnce,
-            Service::HostedBeforeVersion9 => qos == Qos::AtMostOnce,
         };
         is_live.then_some(qos)
     }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use codec::{ClientId, Message, Utf8};
 use raft_store::model::command::Targets;
 use raft_store::{
-    Command, DEAD_LETTER_ORIGIN, DeadJob, Feature, GroupCommand, Machine, MemberWithLoans,
-    Response, Shard, ShardId, group_queue_id,
+    Command, DEAD_LETTER_ORIGIN, DeadJob, GroupCommand, Machine, MemberWithLoans, Response, Shard,
+    ShardId, group_queue_id,
 };
 use session::group::Death;
 
@@ -51,15 +51,6 @@ pub(crate) async fn run(jobs: Arc<Jobs>, shard: ShardId) {
     };
     let mut tracked = TrackedMembers::new();
     loop {
-        // This step also runs on followers: from version 9, once every group has its queue in shard 0, the
-        // publishers of this node reach all matching groups with one command.
-        if shard == ShardId::ZERO
-            && replica.with_machine(|it| {
-                it.has(Feature::JobRules) && it.is_lending() && it.awaited().next().is_none()
-            })
-        {
-            jobs.cluster.dispatch.routes.address_groups_together();
-        }
         let started = Instant::now();
         let leading = if replica.is_leader() {
             jobs.cluster.serving()

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raft_store::{Feature, GroupCommand, LoanBody, Machine, Response, SentLoan, Shard, ShardId};
+use raft_store::{GroupCommand, LoanBody, Machine, Response, SentLoan, Shard, ShardId};
 use tokio::time::{sleep, timeout_at};
 
 use crate::base::ticks;
-use crate::cluster::Cluster;
 use crate::cluster::proposal::propose_as_leader;
+use crate::cluster::{Cluster, migration};
 
 /// The most loans or reports in a batch.
 const BATCH_MAX: usize = 512;
@@ -35,8 +35,9 @@ async fn wait_for_change(
 
 /// Waits for the first lease, which shows that every replica has applied its log. After a restore, each log
 /// ends with a recovery that restarts the numbers of loans and reports, so earlier states do not match.
+/// Also waits for the cluster version that the commands need.
 async fn wait_for_replicas(cluster: &Cluster) {
-    while cluster.leased().is_none() {
+    while cluster.leased().is_none() || !migration::has_serving_version(cluster) {
         ticks::pause(RETRY_DELAY).await;
     }
 }
@@ -138,7 +139,6 @@ fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
     });
     let first = rotation.checked_rem(behind.len()).unwrap_or(0);
     behind.rotate_left(first);
-    let shares_bodies = own.with_machine(|it| it.has(Feature::JobRules));
     let (mut batch, mut bytes, mut name_bytes) = (Vec::new(), 0_usize, 0_usize);
     // The index of the loan that carries each message, by the ID of its body.
     let mut carriers = BTreeMap::new();
@@ -146,7 +146,7 @@ fn unseen_loans(zero: &Shard, own: &Shard, rotation: usize) -> Vec<SentLoan> {
         let max = BATCH_MAX.saturating_sub(batch.len());
         for loan in zero.with_machine(|it| Vec::from_iter(it.loans_after(member, seen).take(max))) {
             let id = loan.job.body.id;
-            let body = if shares_bodies && let Some(index) = carriers.get(&id) {
+            let body = if let Some(index) = carriers.get(&id) {
                 LoanBody::SameAs(*index)
             } else if bytes < BYTES_MAX
                 && let Some(stored) = zero.message(id)

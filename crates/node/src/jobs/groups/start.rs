@@ -8,18 +8,15 @@ use std::time::Duration;
 use codec::{ClientId, TopicFilter};
 use raft_store::model::command::MoveShared;
 use raft_store::{
-    Command, Declaration, Feature, GroupCommand, Joiner, Machine, OutboxTarget, Response, Shard,
-    ShardId, is_group_queue,
+    Command, Declaration, GroupCommand, Joiner, Machine, OutboxTarget, Response, Shard, ShardId,
+    is_group_queue,
 };
 
-use super::capacity;
-use crate::base::printable::shortened;
 use crate::base::ticks;
 use crate::cluster::proposal::{propose, propose_as_leader};
 use crate::cluster::{Cluster, migration};
 use crate::delivery::incarnation::LocalIncarnation;
 use crate::jobs::{Jobs, leader_duties, session_purge};
-use crate::membership::upgrade;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most members that one batch enrolls, or takes messages from.
@@ -43,6 +40,10 @@ pub(crate) async fn run(jobs: Arc<Jobs>) {
         let Some(local) = jobs.cluster.leased() else {
             continue;
         };
+        // Only from that version on does a group keep the capacity that its members had.
+        if !migration::has_serving_version(&jobs.cluster) {
+            continue;
+        }
         let (is_lending, awaited) =
             zero.with_machine(|it| (it.is_lending(), Vec::from_iter(it.awaited())));
         if is_lending && awaited.is_empty() {
@@ -70,28 +71,13 @@ pub(crate) async fn run(jobs: Arc<Jobs>) {
     }
 }
 
-/// Starts lending. Only cluster version 9 lets a group keep the capacity that its members had, so shard 0
-/// first rises to that version if a group needs the capacity.
+/// Starts lending in a shard that this node leads.
 async fn start_shard(jobs: &Jobs, shard: &Shard) {
     // Clients wait for the start, so even the first message of a new cluster is subject to the configuration.
     leader_duties::log_configuration(jobs, shard.id()).await;
-    let mut commands = Vec::new();
-    if shard.id() == ShardId::ZERO
-        && !shard.with_machine(|it| it.has(Feature::KeptRoom))
-        && migration::outdated_peers(&jobs.cluster).is_empty()
-        && let Some(group) = capacity::group_short_of_capacity(&jobs.cluster.shards)
-    {
-        let version = Feature::KeptRoom.version();
-        tracing::warn!(
-            group = %shortened(group.as_str()),
-            version,
-            "finalizing the upgrade, because 0.2.0 would drop messages of a migrated group"
-        );
-        commands = upgrade::raise(&jobs.cluster, version);
-    }
     let shards = jobs.cluster.shards.count();
-    commands.push(GroupCommand::Start { shards }.into());
-    propose_as_leader(&jobs.cluster, shard.id(), &commands).await;
+    let start = GroupCommand::Start { shards }.into();
+    propose_as_leader(&jobs.cluster, shard.id(), &[start]).await;
 }
 
 /// Enrolls a shard's members, and moves its declared groups and queued jobs to shard 0. Once shard 0

@@ -9,13 +9,12 @@ use openraft::vote::RaftLeaderId;
 use prost::Message;
 
 use super::{BackupError, FORMAT, MANIFEST, Manifest};
-use crate::model::feature::Feature;
 use crate::model::ids::{NodeId, ShardId};
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::raft::shards::Shards;
 use crate::replica::Replica;
 use crate::replica::consistent_view::consistent_view;
-use crate::replica::snapshot::outgoing::{RowForm, read_parts};
+use crate::replica::snapshot::outgoing::read_parts;
 use crate::storage::db::StateView;
 use crate::storage::type_config::{LeaderId, Vote};
 
@@ -44,14 +43,6 @@ impl Shards {
             .iter()
             .map(|shard| Arc::clone(shard.replica()))
             .collect();
-        // While a rollback is possible, 0.2.0 must be able to restore the backup.
-        let mut form = RowForm::Stored;
-        if self
-            .iter()
-            .any(|shard| shard.with_machine(|it| it.has(Feature::WrappedRows)))
-        {
-            form = RowForm::Wrapped;
-        }
         let view = consistent_view(self.state_db(), &replicas, VIEW_TIMEOUT)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let manifest = Manifest {
@@ -66,23 +57,18 @@ impl Shards {
                 .collect(),
         };
         began();
-        write(&manifest, &view, form, to)
+        write(&manifest, &view, to)
     }
 }
 
-fn write(
-    manifest: &Manifest,
-    view: &StateView<'_>,
-    form: RowForm,
-    to: impl Write,
-) -> Result<(), BackupError> {
+fn write(manifest: &Manifest, view: &StateView<'_>, to: impl Write) -> Result<(), BackupError> {
     let mut encoder = zstd::Encoder::new(to, COMPRESSION)?;
     encoder.include_checksum(true)?;
     let mut archive = tar::Builder::new(encoder);
     let manifest_json = serde_json::to_vec_pretty(manifest).map_err(io::Error::other)?;
     append(&mut archive, manifest, MANIFEST, &manifest_json)?;
     for shard in (0..manifest.shards).map(ShardId) {
-        write_shard(&mut archive, manifest, view, shard, form)?;
+        write_shard(&mut archive, manifest, view, shard)?;
     }
     archive.into_inner()?.finish()?.flush()?;
     Ok(())
@@ -93,7 +79,6 @@ fn write_shard<W: Write>(
     manifest: &Manifest,
     view: &StateView<'_>,
     shard: ShardId,
-    form: RowForm,
 ) -> Result<(), BackupError> {
     // Placeholder vote: a backup has no leader.
     let vote = Vote {
@@ -102,7 +87,7 @@ fn write_shard<W: Write>(
     };
     let mut failure = None;
     let mut number = 0_u64;
-    let read = read_parts(view, shard, &vote, form, |part| {
+    let read = read_parts(view, shard, &vote, |part| {
         let part = wire::SnapshotPart { part: Some(part) };
         let name = format!("shard-{shard}/{number:010}");
         number += 1;

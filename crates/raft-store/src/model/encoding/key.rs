@@ -107,11 +107,6 @@ pub(crate) const SHORT_NAME_BYTES_MAX: usize = 1024;
 /// The key of every wrapped row in a backup: [`INBOUND`], a reserved client ID, and [`END`].
 pub(super) const WRAPPED_KEY: &[u8] = b"\x70$admin/wrapped\0";
 
-/// Returns whether a key is of a kind that cluster version 7 does not have.
-pub(super) fn is_after_version_7(key: &[u8]) -> bool {
-    matches!(key.first(), Some(WILL_DUE..=SEAT))
-}
-
 /// The keys of consecutive kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyRange {

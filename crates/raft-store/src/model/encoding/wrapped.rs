@@ -1,27 +1,12 @@
-//! PURE. Wraps the newer kinds of rows in a backup, from cluster version 9 on.
+//! PURE. Reads the wrapped rows of a backup.
 //!
-//! The CLI of release `031b394` deletes a backup in which it cannot decode every row. It reads a wrapped row
-//! as the packet IDs of a session that does not exist. It therefore stores the backup, but no earlier
-//! release restores it without those rows.
+//! Release 0.3.0 stores each row of a kind that cluster version 7 lacks under one reserved key, with the
+//! row's own key inside the value.
 
-use prost::Message;
-
-use super::key::{WRAPPED_KEY, is_after_version_7};
-use super::{EncodingError, from_bytes, proto};
 use bytes::Bytes;
 
-/// Returns the key and value under which a backup has a row, if they differ from its own.
-#[must_use]
-pub fn wrap_row(key: &[u8], value: &[u8]) -> Option<(&'static [u8], Vec<u8>)> {
-    if !is_after_version_7(key) {
-        return None;
-    }
-    let row = proto::WrappedRow {
-        key: Bytes::copy_from_slice(key),
-        value: Bytes::copy_from_slice(value),
-    };
-    Some((WRAPPED_KEY, row.encode_to_vec()))
-}
+use super::key::WRAPPED_KEY;
+use super::{EncodingError, from_bytes, proto};
 
 /// Returns the row that a row of a backup stands for.
 ///
@@ -37,19 +22,16 @@ pub fn unwrap_row(key: Bytes, value: Bytes) -> Result<(Bytes, Bytes), EncodingEr
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
-    use crate::model::encoding::{decode_key, decode_record, encode_key};
-    use crate::model::lending::LendingKey;
-    use crate::model::state::{StateKey, StateRecord};
 
     #[test]
-    fn a_wrapped_row_also_decodes_as_an_older_kind() {
-        assert_eq!(wrap_row(&encode_key(&StateKey::Counters), b"value"), None);
-        let own_key = encode_key(&StateKey::Lending(LendingKey::Status));
-        let (key, value) = wrap_row(&own_key, b"value").unwrap();
-        let record = decode_record(&decode_key(key).unwrap(), value.clone().into());
-        assert!(matches!(record, Ok(StateRecord::Inbound(_))), "{record:?}");
-        let unwrapped = unwrap_row(key.into(), value.into()).unwrap();
-        assert_eq!(unwrapped, (own_key.into(), "value".into()));
+    fn only_a_wrapped_row_is_replaced() {
+        let (key, value) = (Bytes::from("key"), Bytes::from("value"));
+        let row = Ok((key.clone(), value.clone()));
+        assert_eq!(unwrap_row(key.clone(), value.clone()), row);
+        let wrapped = proto::WrappedRow { key, value }.encode_to_vec();
+        assert_eq!(unwrap_row(WRAPPED_KEY.into(), wrapped.into()), row);
     }
 }

@@ -199,17 +199,12 @@ pub(super) async fn serve_appends(
         Arc::clone(&shards),
     );
     let appends = stream::once(std::future::ready(first)).chain(later);
-    // Read first: these entries are durable by the time that an append has been accepted.
-    let applied = shard.applied_index();
     let responses = shard.raft().stream_append(appends).map(move |response| {
         let result = response.map_err(|error| stopped(&error))?;
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             heard.now();
         }
-        Ok(wire::AppendResponse {
-            applied,
-            ..append_response_to_wire(&result)
-        })
+        Ok(append_response_to_wire(&result))
     });
     let responses = CoreResponses {
         responses: Some(responses.boxed()),

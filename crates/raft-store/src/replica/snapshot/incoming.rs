@@ -343,7 +343,7 @@ impl Reception {
         let FillingSlot {
             db, shard, slot, ..
         } = &self.slot;
-        let filled = db.fill(*shard, *slot, self.head.format, rows);
+        let filled = db.fill(*shard, *slot, rows);
         filled.map_err(|error| self.slot.write_error(error))
     }
 

@@ -12,7 +12,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_blocking};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use crate::model::encoding::wrap_row;
 use crate::model::ids::ShardId;
 use crate::proto::holdfast::raft::v1 as wire;
 use crate::proto::holdfast::raft::v1::snapshot_part::Part;
@@ -32,14 +31,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 const BYTES_PER_SECOND: u64 = 32 << 20;
 /// Chunks that may be queued for the connection.
 const CHUNKS_WAITING: usize = 4;
-
-/// The form in which the parts have the rows.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RowForm {
-    Stored,
-    /// See [`wrap_row`].
-    Wrapped,
-}
 
 /// A snapshot that is being sent.
 pub(crate) struct Outgoing {
@@ -84,7 +75,7 @@ pub(crate) fn read_live(replica: Arc<Replica>, vote: Vote) -> Outgoing {
         let view = db.view();
         // Only peers are told the format: earlier releases must still be able to save a backup.
         let format = tables_format(replica.watches().overview().cluster_version);
-        read_parts(&view, shard, &vote, RowForm::Stored, |part| match part {
+        read_parts(&view, shard, &vote, |part| match part {
             Part::Head(head) => send(Part::Head(wire::SnapshotHead {
                 format,
                 disk_bytes,
@@ -122,7 +113,6 @@ pub(crate) fn read_parts(
     tables: &StateView<'_>,
     shard: ShardId,
     vote: &Vote,
-    form: RowForm,
     send: impl FnMut(Part) -> ControlFlow<()>,
 ) -> Result<Option<LogId>, StoreError> {
     let mut reader = Reader {
@@ -136,14 +126,7 @@ pub(crate) fn read_parts(
             applied = Some(state.applied);
             (reader.send)(Part::Head(head_to_wire(shard, vote, state)))
         }
-        Live::Row(key, value) => {
-            if form == RowForm::Wrapped
-                && let Some((key, value)) = wrap_row(key, value)
-            {
-                return reader.row(key, &value);
-            }
-            reader.row(key, value)
-        }
+        Live::Row(key, value) => reader.row(key, value),
     })?;
     Ok(applied.filter(|_| complete && reader.finish().is_continue()))
 }

@@ -7,40 +7,15 @@
 //! value. Scans unpack the row in its place, so snapshots, backups and the hashes that compare
 //! replicas do not depend on whether a replica has packed anything.
 //!
-//! Invariant: the rows under one prefix are either all packed or all separate.
+//! Invariant: the rows under one prefix are either all packed or, as releases before 0.3.0 wrote
+//! them, all separate.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use rocksdb::{DB, ReadOptions, WriteBatch};
 
-use crate::model::encoding::{Change, Changes, split_long_name};
-use crate::storage::entry::TABLES_FORMAT_9;
-
-/// The copies of names that one write may hold. A write takes about three times its size in memory.
-const WRITE_BYTES_MAX: usize = 128 << 20;
-
-/// Whether a write may pack rows that are separate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Packing {
-    Allowed,
-    /// The node may be rolled back to a release that cannot read a packed row.
-    Avoided,
-}
-
-impl Packing {
-    /// Decides for one write to tables of `format`. Below cluster version 9, only a write that would
-    /// otherwise exhaust the memory packs rows: its entries are committed, and return at each start.
-    pub(super) fn of(format: u32, changes: &Changes) -> Self {
-        let names = changes.by_long_name.iter();
-        let copies = names.map(|(prefix, rows)| prefix.len().saturating_mul(rows.len()));
-        if format >= TABLES_FORMAT_9 || copies.fold(0, usize::saturating_add) > WRITE_BYTES_MAX {
-            Self::Allowed
-        } else {
-            Self::Avoided
-        }
-    }
-}
+use crate::model::encoding::{Change, split_long_name};
 
 /// Values by the rest of their keys.
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -72,19 +47,8 @@ pub(super) fn stage(
     db: &DB,
     prefix: &[u8],
     changes: Vec<Change>,
-    packing: Packing,
     batch: &mut WriteBatch,
 ) -> Result<(), rocksdb::Error> {
-    if packing == Packing::Avoided && db.get_pinned(prefix)?.is_none() {
-        for (rest, value) in changes {
-            let key = [prefix, &rest].concat();
-            match value {
-                Some(value) => batch.put(key, value),
-                None => batch.delete(key),
-            }
-        }
-        return Ok(());
-    }
     let (mut rows, was_packed) = read(db, prefix)?;
     if !was_packed && !rows.is_empty() {
         batch.delete_range(prefix.to_vec(), end_of(prefix));
@@ -166,16 +130,14 @@ mod tests {
     use rocksdb::IteratorMode;
 
     use super::*;
-    use crate::model::encoding::encode_key;
+    use crate::model::encoding::{Changes, encode_key};
     use crate::model::state::StateKey;
-    use crate::storage::entry::tables_format;
 
     const NAME_BYTES: usize = 60_000;
 
     /// A database, and a map with the rows that it must yield.
     struct Tested {
         db: DB,
-        cluster_version: u32,
         model: Rows,
         _directory: tempfile::TempDir,
     }
@@ -191,7 +153,6 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             Self {
                 db: DB::open_default(directory.path()).unwrap(),
-                cluster_version: 9,
                 model: Rows::new(),
                 _directory: directory,
             }
@@ -213,9 +174,8 @@ mod tests {
                 };
             }
             let mut batch = WriteBatch::default();
-            let packing = Packing::of(tables_format(self.cluster_version), &changes);
             for (prefix, rows) in changes.by_long_name {
-                stage(&self.db, &prefix, rows, packing, &mut batch).unwrap();
+                stage(&self.db, &prefix, rows, &mut batch).unwrap();
             }
             let bytes = batch.size_in_bytes();
             self.db.write(batch).unwrap();
@@ -255,22 +215,6 @@ mod tests {
         assert_eq!(tested.stored_rows(), 3);
         tested.save('b', 0..500, None);
         assert_eq!(tested.stored_rows(), 2);
-    }
-
-    #[test]
-    fn below_version_9_only_a_write_that_would_exhaust_the_memory_packs_rows() {
-        let mut tested = Tested::new();
-        tested.cluster_version = 8;
-        tested.save('a', 0..200, Some(1));
-        assert_eq!(tested.stored_rows(), 200);
-        let too_many = (WRITE_BYTES_MAX / NAME_BYTES + 1) as u64;
-        assert!(tested.save('b', 0..too_many, Some(1)) < 3 * NAME_BYTES);
-        tested.save('b', 0..1, Some(2));
-        assert_eq!(tested.stored_rows(), 200 + 1);
-        tested.save('b', 2..too_many, None);
-        assert_eq!(tested.stored_rows(), 200 + 1);
-        tested.save('b', 0..2, None);
-        assert_eq!(tested.stored_rows(), 200);
     }
 
     #[test]

@@ -11,7 +11,6 @@ use rocksdb::{
 
 use super::damage::Damage;
 use super::packed;
-use super::packed::Packing;
 use super::{
     WritePressure, create_directory, open_error, read_only, size_property, write_pressure,
 };
@@ -221,7 +220,7 @@ impl StateDb {
         changes: Changes,
     ) -> Result<(), rocksdb::Error> {
         let _saving = self.saving.lock();
-        let mut batch = self.batch_of(shard, state.slot, state.format, changes)?;
+        let mut batch = self.batch_of(shard, state.slot, changes)?;
         batch.put(state_key(shard, APPLIED, &[]), encode_applied(state));
         self.write(batch)
     }
@@ -231,25 +230,22 @@ impl StateDb {
         &self,
         shard: ShardId,
         slot: Slot,
-        format: u32,
         rows: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     ) -> Result<(), rocksdb::Error> {
         let mut changes = Changes::default();
         for (key, value) in rows {
             changes.push(key.to_vec(), Some(value.to_vec()));
         }
-        self.write(self.batch_of(shard, slot, format, changes)?)
+        self.write(self.batch_of(shard, slot, changes)?)
     }
 
-    /// Returns the write that applies changes to a slot whose tables have `format`.
+    /// Returns the write that applies changes to a slot.
     fn batch_of(
         &self,
         shard: ShardId,
         slot: Slot,
-        format: u32,
         changes: Changes,
     ) -> Result<WriteBatch, rocksdb::Error> {
-        let packing = Packing::of(format, &changes);
         let mut batch = WriteBatch::default();
         for (key, value) in changes.rows {
             let key = state_key(shard, slot_kind(slot), &key);
@@ -260,7 +256,7 @@ impl StateDb {
         }
         for (prefix, rows) in changes.by_long_name {
             let prefix = state_key(shard, slot_kind(slot), &prefix);
-            packed::stage(&self.db, &prefix, rows, packing, &mut batch)
+            packed::stage(&self.db, &prefix, rows, &mut batch)
                 .inspect_err(|error| self.damage.observe_read(error))?;
         }
         Ok(batch)

@@ -12,13 +12,14 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Confirmed, IdentifyError, Introduction};
+use crate::model::feature::SERVING_VERSION_MIN;
 use crate::model::ids::{NodeId, ReplicaId, ShardId};
 use crate::proto::holdfast::membership::v1::membership_client::MembershipClient;
 use crate::proto::holdfast::membership::v1::membership_server::{Membership, MembershipServer};
 use crate::proto::holdfast::membership::v1::{
     Confirmed as WireConfirmed, IdentifyReply, IdentifyRequest,
 };
-use crate::storage::history::{Activity, HistoryReport, Provenance};
+use crate::storage::history::HistoryReport;
 use crate::transport::dialer::Dialer;
 use crate::transport::dialer::socket::{self, HostPort};
 use crate::transport::identity::Identity;
@@ -147,9 +148,10 @@ impl IdentifyClient {
         };
         let mut client = MembershipClient::new(self.channel.clone());
         match timeout(RESPONSE_TIMEOUT, client.identify(request)).await {
-            Ok(Ok(reply)) => Ok(reply.into_inner().into()),
+            Ok(Ok(reply)) => reply.into_inner().try_into(),
+            // The first release does not implement the call.
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                Err(IdentifyError::FirstRelease)
+                Err(IdentifyError::Unsupported)
             }
             Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
                 Err(IdentifyError::OtherCluster(status.message().to_owned()))
@@ -186,8 +188,14 @@ impl From<Introduction> for IdentifyReply {
     }
 }
 
-impl From<IdentifyReply> for Introduction {
-    fn from(reply: IdentifyReply) -> Self {
+impl TryFrom<IdentifyReply> for Introduction {
+    type Error = IdentifyError;
+
+    fn try_from(reply: IdentifyReply) -> Result<Self, IdentifyError> {
+        if reply.batch_format < SERVING_VERSION_MIN {
+            return Err(IdentifyError::Unsupported);
+        }
+        let history = reply.history.ok_or(IdentifyError::Unsupported)?;
         let node = NodeId(id(reply.node));
         let members: Vec<_> = reply
             .members
@@ -195,23 +203,8 @@ impl From<IdentifyReply> for Introduction {
             .map(|node| NodeId(id(node)))
             .collect();
         let known = |replica: u64| (replica != 0).then_some(ReplicaId(replica));
-        // An earlier release lists members only while it runs Raft.
-        let of_earlier_release = || {
-            let activity = if members.is_empty() {
-                Activity::Starting
-            } else {
-                Activity::Running
-            };
-            HistoryReport::new(
-                Provenance::Unknown,
-                members.iter().copied().collect(),
-                activity,
-            )
-        };
-        Self {
-            history: reply
-                .history
-                .map_or_else(of_earlier_release, HistoryReport::from_wire),
+        Ok(Self {
+            history: HistoryReport::from_wire(history),
             cluster: reply.cluster,
             node,
             shards: id(reply.shards),
@@ -233,7 +226,7 @@ impl From<IdentifyReply> for Introduction {
                 .filter_map(Confirmed::from_wire)
                 .collect(),
             has_voted: reply.has_voted,
-        }
+        })
     }
 }
 
