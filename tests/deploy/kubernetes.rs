@@ -229,55 +229,6 @@ async fn secrets_are_rotated_and_an_invalid_configuration_spares_the_running_pod
     traffic.finish().await.assert_exactly_once();
 }
 
-#[tokio::test]
-#[ignore = "make test-full"]
-async fn the_chart_of_5d46e09_is_upgraded_with_its_values() {
-    upgrade_from(
-        "the_chart_of_5d46e09_is_upgraded_with_its_values",
-        "5d46e09",
-    )
-    .await;
-}
-
-#[tokio::test]
-#[ignore = "make test-full"]
-async fn the_chart_of_f5c8e6f_is_upgraded_with_its_values() {
-    upgrade_from(
-        "the_chart_of_f5c8e6f_is_upgraded_with_its_values",
-        "f5c8e6f",
-    )
-    .await;
-}
-
-#[tokio::test]
-#[ignore = "make test-full"]
-async fn the_chart_of_031b394_is_upgraded_with_its_values() {
-    upgrade_from(
-        "the_chart_of_031b394_is_upgraded_with_its_values",
-        "031b394",
-    )
-    .await;
-}
-
-#[tokio::test]
-#[ignore = "make test-full"]
-async fn the_chart_of_a8921d5_is_upgraded_with_its_values() {
-    upgrade_from(
-        "the_chart_of_a8921d5_is_upgraded_with_its_values",
-        "a8921d5",
-    )
-    .await;
-}
-
-#[tokio::test]
-async fn the_chart_of_5d06295_is_upgraded_with_its_values() {
-    upgrade_from(
-        "the_chart_of_5d06295_is_upgraded_with_its_values",
-        "5d06295",
-    )
-    .await;
-}
-
 /// Returns the image that the chart of a release installs; `None` if the checkout lacks the release.
 fn default_image(repository: &str, release: &str) -> Option<String> {
     let file = format!("{release}:deploy/helm/holdfast/Chart.yaml");
@@ -291,9 +242,11 @@ fn default_image(repository: &str, release: &str) -> Option<String> {
     Some(format!("registry.example.com/holdfast:{tag}"))
 }
 
-/// Starts from the release's own binary if that allows a rolling upgrade, and
-/// `scripts/setup/previous_release.sh` has built it.
-async fn upgrade_from(name: &str, release: &str) {
+/// Starts from the release's own binary if `scripts/setup/previous_release.sh` has built it.
+#[tokio::test]
+async fn the_chart_of_the_previous_release_is_upgraded_with_its_values() {
+    let name = "the_chart_of_the_previous_release_is_upgraded_with_its_values";
+    let release = "da652cd";
     let repository = checkout("").display().to_string();
     let Some(old_image) = default_image(&repository, release) else {
         return skip(name, &format!("the checkout lacks the commit {release}"));
@@ -301,7 +254,7 @@ async fn upgrade_from(name: &str, release: &str) {
     let find_cache = format!(". '{repository}/scripts/env.sh'; printf %s \"$HOLDFAST_CACHE\"");
     let cache = succeeded("env.sh", &run("bash".as_ref(), ["-c", &find_cache]));
     let previous = PathBuf::from(format!("{cache}/previous/{release}/holdfast"));
-    let previous = if previous.exists() && release == "5d06295" {
+    let previous = if previous.exists() {
         previous
     } else {
         binary()

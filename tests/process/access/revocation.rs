@@ -11,7 +11,7 @@ use crate::harness::access::{
     transient,
 };
 use crate::harness::scene::options;
-use crate::upgrade::rolling_upgrade::VERSION_5;
+use crate::upgrade::fixture;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 
@@ -101,33 +101,14 @@ async fn a_pending_will_is_authorized_when_it_is_due() {
 }
 
 #[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn a_will_of_the_previous_release_is_authorized_when_its_session_ends() {
-    let name = "a_will_of_the_previous_release_is_authorized_when_its_session_ends";
-    let Some(binary) = VERSION_5.binary(name) else {
-        return;
+async fn a_will_without_a_stored_author_is_authorized_when_its_session_ends() {
+    let name = "a_will_without_a_stored_author_is_authorized_when_its_session_ends";
+    let options = ClusterOptions {
+        directories: Some(fixture("f5c8e6f/wills.tar.gz")),
+        auth: "anonymous = false\n".to_owned(),
+        ..options()
     };
-    let auth = "anonymous = false\n".to_owned();
-    let mut cluster = Cluster::start(
-        name,
-        ClusterOptions {
-            binary,
-            auth,
-            ..options()
-        },
-    )
-    .await;
-    add_users(cluster.admin(1), ["removed", "kept", "watcher"]).await;
-    let _clients = [
-        with_delayed_will(&cluster, "removed", 3_600).await,
-        with_delayed_will(&cluster, "kept", 3_600).await,
-    ];
-    cluster.kill_all();
-    for node in cluster.ids() {
-        cluster.use_binary(node, &options().binary);
-    }
-    cluster.restart_all().await;
-
+    let cluster = Cluster::start(name, options).await;
     let mut watcher = watcher(&cluster).await;
     remove(&cluster, "removed").await;
     end_session(&cluster, "removed").await;

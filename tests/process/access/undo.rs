@@ -15,7 +15,7 @@ use crate::cli::commands::ask;
 use crate::harness::access::{call, change, cluster, connected, counted, rule, store_rules};
 use crate::harness::bulk::Bulk;
 use crate::harness::scene;
-use crate::upgrade::rolling_upgrade::VERSION_5;
+use crate::upgrade::fixture;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const WITHHELD: &str = "holdfast_acl_withheld_messages_total";
@@ -216,40 +216,23 @@ async fn a_reconnect_restores_a_backlog_within_the_window_and_without_expired_me
     expect(&mut device, "a/secret", scene::options().inflight_max..301).await;
 }
 
-/// Upgrades a node that denies `a/secret`, without finalizing. Returns it with the options of a
-/// session that has this backlog.
-async fn upgraded_with_backlog(
-    name: &'static str,
-    backlog: &[(&str, Range<u16>)],
-) -> Option<(Cluster, ConnectOptions)> {
+/// Opens a fixture from before the history of ACL rules, whose rules deny `a/secret`. Returns the node
+/// with the options of the session that has the backlog.
+async fn upgraded_with_backlog(name: &'static str, file: &str) -> (Cluster, ConnectOptions) {
     let single = ClusterOptions {
-        binary: VERSION_5.binary(name)?,
+        directories: Some(fixture("f5c8e6f").join(file)),
         nodes: 1,
         auth: "anonymous = true\n".to_owned(),
         ..scene::options()
     };
-    let mut cluster = Cluster::start(name, single).await;
-    store_rules(cluster.admin(1), &all_but_secret()).await;
     let options = ConnectOptions::persistent("device", V5).receive_maximum(2);
-    leave_session(&cluster, &options, "a/#").await;
-    let mut source = publisher(&cluster).await;
-    for (topic, numbers) in backlog {
-        publish(&mut source, topic, numbers.clone()).await;
-    }
-    cluster.terminate_and_wait(1).await;
-    cluster.use_binary(1, &scene::options().binary);
-    cluster.restart_all().await;
-    Some((cluster, options))
+    (Cluster::start(name, single).await, options)
 }
 
 #[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
 async fn an_upgrade_without_a_change_of_rules_delays_no_allowed_message() {
     let name = "an_upgrade_without_a_change_of_rules_delays_no_allowed_message";
-    let backlog = [("a/secret", 0..10), ("a/open", 0..10), ("a/secret", 10..20)];
-    let Some((cluster, options)) = upgraded_with_backlog(name, &backlog).await else {
-        return;
-    };
+    let (cluster, options) = upgraded_with_backlog(name, "partly-denied.tar.gz").await;
     let mut device = connected(&cluster, 1, &options).await;
     expect(&mut device, "a/open", 0..10).await;
 
@@ -259,13 +242,9 @@ async fn an_upgrade_without_a_change_of_rules_delays_no_allowed_message() {
 }
 
 #[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
 async fn a_backlog_that_was_never_allowed_gives_way_to_a_new_message() {
     let name = "a_backlog_that_was_never_allowed_gives_way_to_a_new_message";
-    let Some((cluster, options)) = upgraded_with_backlog(name, &[("a/secret", 0..300)]).await
-    else {
-        return;
-    };
+    let (cluster, options) = upgraded_with_backlog(name, "denied.tar.gz").await;
     let mut device = connected(&cluster, 1, &options).await;
     wait_withheld(&cluster, 1, 300.0).await;
     publish(&mut publisher(&cluster).await, "a/open", 0..1).await;

@@ -10,7 +10,8 @@ use super::bridges::{IN_TIME, wait_subscribed};
 use crate::cli::commands::ask;
 use crate::harness::exchange::{Sent, take_up_to, texts};
 use crate::harness::mosquitto::Mosquitto;
-use crate::upgrade::rolling_upgrade::{PREVIOUS, Release, VERSION_6};
+use crate::upgrade::fixture;
+use crate::upgrade::rolling_upgrade::PREVIOUS;
 
 const NO_MOSQUITTO: &str = "the broker mosquitto is not installed";
 
@@ -160,29 +161,43 @@ async fn two_sites_with_the_same_bridge_name_exchange_messages_through_a_hub() {
     }
 }
 
+fn bridge_to(hub: &Cluster) -> String {
+    format!(
+        "anonymous = true\n[[bridge]]\nname = \"m\"\nurl = \"mqtt://{}\"\ntopics = [\"t/# both 2\"]\n",
+        hub.mqtt(1)
+    )
+}
+
+#[tokio::test]
+async fn a_bridge_from_before_unique_client_ids_keeps_its_remote_session() {
+    let name = "a_bridge_from_before_unique_client_ids_keeps_its_remote_session";
+    let hub = Cluster::start(name, single()).await;
+    let former = ConnectOptions::persistent("holdfast-m-in", ProtocolVersion::V5);
+    let mut former = Client::connect_any(&[hub.mqtt(1)], &former, hub.history()).await;
+    former.subscribe("t/#", Qos::ExactlyOnce).await;
+    former.disconnect().await;
+    publish(hub.mqtt(1), &["t/queued"]).await;
+    let options = ClusterOptions {
+        directories: Some(fixture("031b394/bridge.tar.gz")),
+        auth: bridge_to(&hub),
+        ..single()
+    };
+    let site = Cluster::start(name, options).await;
+    let persistent = ConnectOptions::persistent("inside", ProtocolVersion::V5);
+    let mut inside = Client::connect_any(&[site.mqtt(1)], &persistent, site.history()).await;
+    let received = take_up_to(&mut inside, "t/queued").await;
+    assert_eq!(texts(&received), ["t/queued"]);
+}
+
 #[tokio::test]
 #[ignore = "make test-upgrade"]
 async fn an_upgraded_bridge_keeps_its_remote_session() {
     let name = "an_upgraded_bridge_keeps_its_remote_session";
-    upgrade_bridge(name, PREVIOUS).await;
-}
-
-#[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
-async fn a_bridge_from_before_unique_client_ids_keeps_its_remote_session() {
-    let name = "a_bridge_from_before_unique_client_ids_keeps_its_remote_session";
-    upgrade_bridge(name, VERSION_6).await;
-}
-
-async fn upgrade_bridge(name: &'static str, release: Release) {
-    let Some(binary) = release.binary(name) else {
+    let Some(binary) = PREVIOUS.binary(name) else {
         return;
     };
     let hub = Cluster::start(name, single()).await;
-    let auth = format!(
-        "anonymous = true\n[[bridge]]\nname = \"m\"\nurl = \"mqtt://{}\"\ntopics = [\"t/# both 2\"]\n",
-        hub.mqtt(1)
-    );
+    let auth = bridge_to(&hub);
     let mut site = Cluster::start(
         name,
         ClusterOptions {

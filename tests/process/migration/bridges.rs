@@ -11,11 +11,11 @@ use testkit::{
 };
 
 use crate::cli::commands::ask;
-use crate::harness::access::{add_users, connected};
+use crate::harness::access::connected;
 use crate::harness::mosquitto::Mosquitto;
 use crate::harness::operator::insist;
 use crate::harness::scene::{options, payloads, publish_all, publisher};
-use crate::upgrade::rolling_upgrade::VERSION_5;
+use crate::upgrade::fixture;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 pub(super) const IN_TIME: Duration = Duration::from_secs(60);
@@ -199,14 +199,10 @@ async fn a_bridge_observes_the_limits_of_the_remote_broker() {
     assert_eq!(outside.take_message().await.payload, "last");
 }
 
-/// The previous release lets any client use the client ID of a bridge.
+/// The release of the fixture lets any client use the client ID of a bridge.
 #[tokio::test]
-#[ignore = "make test-upgrade RELEASES=all"]
 async fn a_bridge_ends_a_session_that_a_client_created_under_its_client_id() {
     let name = "a_bridge_ends_a_session_that_a_client_created_under_its_client_id";
-    let Some(previous) = VERSION_5.binary(name) else {
-        return;
-    };
     let single = || ClusterOptions {
         nodes: 1,
         shards: 1,
@@ -216,27 +212,15 @@ async fn a_bridge_ends_a_session_that_a_client_created_under_its_client_id() {
     let mut outside = connected(&remote, 1, &ConnectOptions::persistent("outside", V5)).await;
     outside.subscribe("#", Qos::AtLeastOnce).await;
 
+    let there = remote.mqtt(1);
     let local = ClusterOptions {
-        binary: previous,
-        auth: "anonymous = true\n".to_owned(),
+        directories: Some(fixture("f5c8e6f/bridge-client-id.tar.gz")),
+        auth: format!(
+            "anonymous = true\n[[bridge]]\nname = \"m\"\nurl = \"mqtt://{there}\"\ntopics = [\"up out 1\"]\n"
+        ),
         ..single()
     };
-    let mut cluster = Cluster::start(name, local).await;
-    add_users(cluster.admin(1), ["squatter"]).await;
-    let login = ConnectOptions::persistent("$bridge/m/out", V5).credentials("squatter", "pencil");
-    let mut squatter = connected(&cluster, 1, &login).await;
-    squatter.subscribe("private", Qos::AtLeastOnce).await;
-    squatter.disconnect().await;
-
-    cluster.terminate_and_wait(1).await;
-    cluster.use_binary(1, &options().binary);
-    let there = remote.mqtt(1);
-    cluster.configure(1, |text| {
-        text + &format!(
-            "\n[[bridge]]\nname = \"m\"\nurl = \"mqtt://{there}\"\ntopics = [\"up out 1\"]\n"
-        )
-    });
-    cluster.restart_all().await;
+    let cluster = Cluster::start(name, local).await;
     wait_subscribed(&cluster, "up").await;
     let matching = ask(cluster.admin(1), &["topics", "match", "private"]).await;
     assert!(!matching.contains("$bridge"), "{matching}");

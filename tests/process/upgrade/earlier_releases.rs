@@ -6,6 +6,7 @@
 mod bans;
 mod groups;
 mod loans;
+mod long_names;
 mod managed;
 mod paged;
 mod sink;
@@ -20,7 +21,9 @@ use serde_json::Value;
 use testkit::{Client, Cluster, ClusterOptions, ConnectOptions, Receiver, oracle};
 
 use self::managed::Remote;
+use super::fixture;
 use super::migration::kill_during_migration;
+use super::rolling_upgrade::PREVIOUS;
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::access::{Files, connected, transient};
 use crate::harness::scene::{End, payloads, publish_all, publisher, sharded};
@@ -47,6 +50,8 @@ enum Contents {
     Groups,
     /// Also [`loans`], a dead letter, and the backlog of a [`sink`].
     Loans,
+    /// Also [`long_names`].
+    LongNames,
 }
 
 /// What a cluster was started from. A restore resets packet IDs.
@@ -57,7 +62,7 @@ enum Source {
 }
 
 /// The releases that have fixtures, by commit, oldest first.
-const RELEASES: [(&str, Contents); 7] = [
+const RELEASES: [(&str, Contents); 8] = [
     ("5d46e09", Contents::Story),
     ("3ff60db", Contents::Backup),
     ("1915a1b", Contents::User),
@@ -65,11 +70,8 @@ const RELEASES: [(&str, Contents); 7] = [
     ("031b394", Contents::Paged),
     ("a8921d5", Contents::Groups),
     ("5d06295", Contents::Loans),
+    ("da652cd", Contents::LongNames),
 ];
-
-fn fixtures() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures")
-}
 
 /// Where to write fixtures, if this run writes them instead of opening them.
 fn output_directory() -> Option<PathBuf> {
@@ -105,6 +107,7 @@ async fn populated(name: &'static str, nodes: u16, files: &Files) -> (Cluster, C
     bans::create(&cluster).await;
     loans::create(&cluster).await;
     sink::create(&cluster).await;
+    long_names::create(&cluster).await;
     if nodes > 1 {
         // Creates a member table.
         ask(cluster.admin(1), &["members", "add", "9@127.0.0.1:1"]).await;
@@ -201,6 +204,9 @@ async fn verify_later_state(cluster: &Cluster, contents: Contents, source: Sourc
     if contents >= Contents::Loans {
         loans::verify(cluster, source).await;
     }
+    if contents >= Contents::LongNames {
+        long_names::verify(cluster).await;
+    }
 }
 
 /// Opens the data directories of each release, or writes new ones. A random node is killed
@@ -214,7 +220,7 @@ async fn open_directories(name: &'static str, nodes: u16, end: End, kills: usize
         let files = Files::new();
         let destinations = Destinations::start(name, contents).await;
         let options = ClusterOptions {
-            directories: Some(fixtures().join(release).join(&archive)),
+            directories: Some(fixture(release).join(&archive)),
             ..story_options(&files, nodes, &destinations.sections)
         };
         let mut cluster = Cluster::launch(name, options, &Vec::from_iter(1..=nodes)).await;
@@ -229,7 +235,7 @@ async fn open_directories(name: &'static str, nodes: u16, end: End, kills: usize
             connected(&cluster, 1, &login).await;
         }
         destinations.verify(&cluster).await;
-        // Messages in transit must arrive at cluster version 8, and across a raise.
+        // Messages in transit must arrive both before and after the upgrade is finalized.
         if contents >= Contents::Groups && matches!(end, End::Killed) {
             ask(cluster.admin(1), &["upgrade", "finalize"]).await;
         }
@@ -253,13 +259,13 @@ async fn a_majority_of_old_directories_opens_without_the_third() {
     for (release, returns) in [("5d46e09", false), ("f5c8e6f", true), ("a8921d5", false)] {
         let files = Files::new();
         let options = ClusterOptions {
-            directories: Some(fixtures().join(release).join("3-killed.tar.gz")),
+            directories: Some(fixture(release).join("3-killed.tar.gz")),
             ..story_options(&files, 3, "")
         };
         let mut cluster = Cluster::launch(name, options, &[1, 2]).await;
         cluster.wait_ready().await;
         let status = ask_json(cluster.admin(1), &["upgrade", "status"]).await;
-        assert_eq!(status["version"]["active"], 8, "{release}");
+        assert_eq!(status["version"]["active"], PREVIOUS.version, "{release}");
         if returns {
             // It has missed the entry with the cluster ID.
             cluster.restart_all().await;
@@ -308,11 +314,15 @@ async fn the_backup_of_an_earlier_release_is_restored_whole() {
             Contents::Story => continue,
             Contents::Backup | Contents::User => 1,
             // Nodes 2 and 3 receive the users and rules in a snapshot.
-            Contents::Managed | Contents::Paged | Contents::Groups | Contents::Loans => 3,
+            Contents::Managed
+            | Contents::Paged
+            | Contents::Groups
+            | Contents::Loans
+            | Contents::LongNames => 3,
         };
         let files = Files::new();
         let destinations = Destinations::start(name, contents).await;
-        let file = fixtures().join(release).join("backup.tar.zst");
+        let file = fixture(release).join("backup.tar.zst");
         let options = story_options(&files, nodes, &destinations.sections);
         let cluster = Cluster::restored(name, options, &file).await;
         cluster.history().note(format!("backup of {release}"));

@@ -1,4 +1,4 @@
-//! Retained and plain messages stay in order while the cluster changes to logged messages.
+//! Retained and plain messages stay in order during a rolling upgrade.
 
 use std::cell::Cell;
 
@@ -108,12 +108,5 @@ async fn retained_values_stay_in_order_through_an_upgrade() {
         let finalize = async { drop(ask(cluster.admin(1), &["upgrade", "finalize"]).await) };
         let mut traffic = Traffic::connect(&cluster, 2, 1).await;
         traffic.check_during(finalize).await;
-        // A persistent session must reconnect before it leaves QoS 0.
-        traffic.hubs[0].send_subscribe("#", Qos::AtLeastOnce).await;
-        let last = traffic.hubs[0].expect_closed(READY_WITHIN).await;
-        assert!(
-            matches!(last[..], [codec::Packet::Disconnect(_)]),
-            "{last:?}"
-        );
     }
 }

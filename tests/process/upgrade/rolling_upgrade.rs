@@ -1,7 +1,7 @@
 //! Rolling upgrades under load, starting from the real binary of the previous release.
 //!
-//! `make test-upgrade` builds those binaries, and `HOLDFAST_TEST_RELEASES` names the directory that
-//! has them as `COMMIT/holdfast`. In CI a missing binary is a failure.
+//! `make test-upgrade` builds that binary, and `HOLDFAST_TEST_RELEASES` names the directory that
+//! has it as `COMMIT/holdfast`. In CI a missing binary is a failure.
 
 use std::path::{Path, PathBuf};
 
@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use testkit::cluster::READY_WITHIN;
 use testkit::{Cluster, ClusterOptions, NodeId, skip, wait_until};
 
+use super::fixture;
 use crate::cli::commands::ask;
 use crate::harness::access::Files;
 use crate::harness::load::{Load, note_acknowledged};
@@ -17,7 +18,7 @@ use crate::harness::scene::{End, options, sharded};
 /// Messages that every publisher has acknowledged before the next node is replaced.
 const BEFORE_CHANGE: usize = 20;
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 pub(crate) struct Release {
     pub(super) commit: &'static str,
     /// The newest cluster version that it supports.
@@ -26,35 +27,14 @@ pub(crate) struct Release {
 
 /// The newest release. If this binary has the same cluster version, an upgrade raises nothing.
 pub(crate) const PREVIOUS: Release = Release {
-    commit: "5d06295",
-    version: 8,
-};
-/// The last release without sinks and without one queue per shared subscription.
-pub(crate) const VERSION_7: Release = Release {
-    commit: "a8921d5",
-    version: 7,
-};
-/// The last release without declared groups, bans and unique client IDs of bridges.
-pub(crate) const VERSION_6: Release = Release {
-    commit: "031b394",
-    version: 6,
-};
-/// The last release without paged queues, cluster IDs and the history of ACL rules.
-pub(crate) const VERSION_5: Release = Release {
-    commit: "f5c8e6f",
-    version: 5,
-};
-pub(super) const FIRST: Release = Release {
-    commit: "5d46e09",
-    version: 3,
+    commit: "da652cd",
+    version: 9,
 };
 
 impl Release {
     /// The release's binary; `None` if the test `name` is skipped because it was not built.
     ///
-    /// The test needs `#[ignore = "make test-upgrade"]` for [`PREVIOUS`], and
-    /// `#[ignore = "make test-upgrade RELEASES=all"]` for another release. The runner selects it by
-    /// that reason.
+    /// The test needs `#[ignore = "make test-upgrade"]`, by which the runner selects it.
     pub(crate) fn binary(self, name: &str) -> Option<PathBuf> {
         let releases = std::env::var_os("HOLDFAST_TEST_RELEASES")
             .expect("HOLDFAST_TEST_RELEASES is not set: mark the test for `make test-upgrade`");
@@ -73,7 +53,7 @@ impl Release {
     }
 }
 
-/// Three nodes of an earlier release, under load.
+/// Three nodes of the previous release, under load.
 struct Upgrade {
     load: Load,
     cluster: Cluster,
@@ -89,19 +69,27 @@ enum Binary {
 
 impl Upgrade {
     async fn start(name: &'static str) -> Option<Self> {
+        Self::start_from(name, None, PREVIOUS.version).await
+    }
+
+    /// Starts the previous release on `directories`, where it serves at cluster version `version`.
+    async fn start_from(
+        name: &'static str,
+        directories: Option<PathBuf>,
+        version: u64,
+    ) -> Option<Self> {
         let old = PREVIOUS.binary(name)?;
         let options = ClusterOptions {
             binary: old.clone(),
+            directories,
             ..sharded()
         };
         let cluster = Cluster::start(name, options).await;
         let load = Load::start(&cluster, "upgrade").await;
         let upgrade = Self { load, cluster, old };
-        wait_until(
-            "the new cluster sets its version",
-            READY_WITHIN,
-            async || upgrade.version(1).await["active"] == PREVIOUS.version,
-        )
+        wait_until("the cluster has its version", READY_WITHIN, async || {
+            upgrade.version(1).await["active"] == version
+        })
         .await;
         Some(upgrade)
     }
@@ -251,5 +239,24 @@ async fn a_disk_replacement_during_an_upgrade_keeps_the_rollback_window_open() {
     upgrade.replace(3, End::Stopped, Binary::New).await;
     upgrade.replace(2, End::Stopped, Binary::Old).await;
     assert_eq!(upgrade.version(1).await["active"], PREVIOUS.version);
+    upgrade.finish().await;
+}
+
+/// The upgraded node leads no shard after its restart, and the other two would wait for their grace period.
+#[tokio::test]
+#[ignore = "make test-upgrade"]
+async fn the_first_upgraded_node_finalizes_the_upgrade_to_the_previous_release() {
+    let name = "the_first_upgraded_node_finalizes_the_upgrade_to_the_previous_release";
+    let directories = Some(fixture("5d06295/3-stopped.tar.gz"));
+    let Some(mut upgrade) = Upgrade::start_from(name, directories, 8).await else {
+        return;
+    };
+    upgrade.replace(3, End::Stopped, Binary::New).await;
+    assert_eq!(upgrade.version(3).await["active"], PREVIOUS.version);
+    upgrade.replace(3, End::Stopped, Binary::Old).await;
+    for id in upgrade.cluster.ids() {
+        upgrade.replace(id, End::Stopped, Binary::New).await;
+    }
+    ask(upgrade.cluster.admin(1), &["compare"]).await;
     upgrade.finish().await;
 }

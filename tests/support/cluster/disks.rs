@@ -1,10 +1,10 @@
 //! Data directories that are unmounted, copied, reverted, or mounted in the place of another one.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Cluster, NodeId};
+use super::{Cluster, NodeId, tar};
 
 /// A data directory that no node uses. It is deleted with its cluster.
 #[derive(Debug)]
@@ -47,6 +47,20 @@ impl Cluster {
             fs::remove_dir_all(self.data_dir(id)).expect("the directory is ours");
         }
         fs::rename(disk.0, self.data_dir(id)).expect("the directory is ours");
+    }
+
+    /// Replaces the data directories of all nodes with those that [`Cluster::pack_directories`] has packed.
+    ///
+    /// # Panics
+    /// When a node runs, or `tar` fails.
+    pub fn unpack_directories(&self, archive: &Path) {
+        for id in self.ids() {
+            assert!(!self.is_started(id), "node {id} is running");
+            if self.data_dir(id).exists() {
+                fs::remove_dir_all(self.data_dir(id)).expect("the directory is ours");
+            }
+        }
+        tar(&["-xzf"], archive, self.directory.path(), &[]);
     }
 
     fn spare_disk(&self, id: NodeId, action: &str) -> Disk {

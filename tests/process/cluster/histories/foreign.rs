@@ -2,7 +2,6 @@
 //! directory and every start order.
 
 use std::fmt;
-use std::path::Path;
 use std::time::Duration;
 
 use testkit::cluster::{Disk, READY_WITHIN};
@@ -17,7 +16,7 @@ use super::{
 use crate::harness::cases;
 use crate::harness::operator::{add, insist, wait_members};
 use crate::harness::scene::End;
-use crate::upgrade::rolling_upgrade::VERSION_5;
+use crate::upgrade::fixture;
 
 const ALL: [NodeId; 3] = [1, 2, 3];
 /// In both histories, if one descends from the other.
@@ -29,9 +28,9 @@ const FOREIGN: Batch = ("foreign", 40);
 enum Origin {
     /// Another cluster of the same name.
     OtherCluster,
-    /// The same, written by the previous release, which has no cluster id.
+    /// The same, written by a release that has no cluster ID.
     OtherClusterWithoutId,
-    /// Another cluster, while the majority was written by the previous release and has no id yet.
+    /// Another cluster, while the majority was written by such a release.
     MajorityWithoutId,
     /// The cluster from whose backup the majority was restored.
     BeforeRestore,
@@ -82,10 +81,9 @@ impl fmt::Display for Case {
     }
 }
 
-/// Starts all nodes with empty directories and this binary.
-async fn bootstrap(cluster: &mut Cluster, binary: &Path) {
+/// Starts all nodes with empty directories.
+async fn bootstrap(cluster: &mut Cluster) {
     for node in ALL {
-        cluster.use_binary(node, binary);
         if cluster.data_dir(node).exists() {
             cluster.empty_disk(node);
         }
@@ -112,16 +110,16 @@ impl Case {
         cluster.unmount(self.node)
     }
 
-    /// Creates two histories that share nothing; leaves the majority's running.
-    async fn unrelated(self, cluster: &mut Cluster, previous: Option<&Path>) -> Disk {
-        let current = options().binary;
-        let binary_if = |origin| {
-            previous
-                .filter(|_| self.origin == origin)
-                .unwrap_or(&current)
-        };
+    /// Gives all nodes the directories of a fixture without a cluster ID, which have these messages.
+    fn unpack(self, cluster: &Cluster, messages: &str) {
+        let file = format!("f5c8e6f/{messages}-{:?}.tar.gz", self.end);
+        cluster.unpack_directories(&fixture(&file.to_lowercase()));
+    }
+
+    /// Returns a directory that shares nothing with any other. Leaves all nodes stopped.
+    async fn unrelated(self, cluster: &mut Cluster) -> Disk {
         cluster.kill_all();
-        let disk = if self.origin == Origin::Standalone {
+        if self.origin == Origin::Standalone {
             cluster.empty_disk(self.node);
             let clustered = make_standalone(cluster, self.node);
             cluster.restart(self.node);
@@ -129,12 +127,13 @@ impl Case {
             let disk = self.finish_foreign(cluster).await;
             cluster.configure(self.node, |_| clustered);
             disk
+        } else if self.origin == Origin::OtherClusterWithoutId {
+            self.unpack(cluster, "foreign");
+            cluster.unmount(self.node)
         } else {
-            bootstrap(cluster, binary_if(Origin::OtherClusterWithoutId)).await;
+            bootstrap(cluster).await;
             self.finish_foreign(cluster).await
-        };
-        bootstrap(cluster, binary_if(Origin::MajorityWithoutId)).await;
-        disk
+        }
     }
 
     /// Creates two histories of which one descends from the other; leaves the majority's running.
@@ -245,7 +244,7 @@ impl Case {
         options
     }
 
-    async fn play(self, name: &'static str, previous: Option<&Path>) {
+    async fn play(self, name: &'static str) {
         let mut cluster = Cluster::start(name, self.options()).await;
         cluster.history().note(format!("case {self}"));
         let (node, majority) = (self.node, self.majority());
@@ -254,19 +253,29 @@ impl Case {
             | Origin::BeforeRecover
             | Origin::Restored
             | Origin::Recovered => (self.related(&mut cluster).await, vec![COMMON]),
-            _ => (self.unrelated(&mut cluster, previous).await, Vec::new()),
+            _ => {
+                let disk = self.unrelated(&mut cluster).await;
+                if self.origin != Origin::MajorityWithoutId {
+                    bootstrap(&mut cluster).await;
+                }
+                (disk, Vec::new())
+            }
         };
         let own = ("own", if self.log == Log::Shorter { 5 } else { 150 });
-        publish(&cluster, majority[0], own).await;
-        cluster.kill(node);
+        let is_recorded = self.origin == Origin::MajorityWithoutId;
+        if is_recorded {
+            self.unpack(&cluster, &format!("own-{:?}", self.log));
+        } else {
+            publish(&cluster, majority[0], own).await;
+            cluster.kill(node);
+        }
         cluster.mount(node, disk);
         let before = fingerprint(&cluster, node).await;
-        if self.log == Log::Purged {
-            wait_purged(&cluster, majority[0], &before).await;
-        }
-        stop(&mut cluster, &majority, self.end).await;
-        for node in ALL {
-            cluster.use_binary(node, &options().binary);
+        if !is_recorded {
+            if self.log == Log::Purged {
+                wait_purged(&cluster, majority[0], &before).await;
+            }
+            stop(&mut cluster, &majority, self.end).await;
         }
 
         let monitor = watch(&cluster, &[node]);
@@ -328,18 +337,12 @@ fn a_directory_of_another_history_stays_out_and_keeps_its_data() {
         Origin::Recovered,
         Origin::Standalone,
     ]);
-    cases::run(all, 1, async |case: Case| case.play(name, None).await);
+    cases::run(all, 1, async |case: Case| case.play(name).await);
 }
 
 #[test]
-#[ignore = "make test-upgrade RELEASES=all"]
 fn a_history_without_a_cluster_id_does_not_mix_with_one_that_has_an_id() {
     let name = "a_history_without_a_cluster_id_does_not_mix_with_one_that_has_an_id";
-    let Some(previous) = VERSION_5.binary(name) else {
-        return;
-    };
     let all = cases_of(&[Origin::OtherClusterWithoutId, Origin::MajorityWithoutId]);
-    cases::run(all, 1, async |case: Case| {
-        case.play(name, Some(&previous)).await;
-    });
+    cases::run(all, 1, async |case: Case| case.play(name).await);
 }

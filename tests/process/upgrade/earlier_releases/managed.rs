@@ -10,7 +10,7 @@ use codec::{ProtocolVersion, Qos, ReasonCode};
 use serde_json::json;
 use testkit::{Cluster, ClusterOptions, ConnectOptions, Receiver, oracle, wait_until};
 
-use super::{IN_TIME, fixtures};
+use super::{IN_TIME, fixture};
 use crate::access::acl::suback;
 use crate::cli::commands::{ask, ask_json};
 use crate::harness::access::{Files, connected, refused, transient};
@@ -83,7 +83,7 @@ pub(super) async fn create(cluster: &Cluster, remote: &mut Cluster) {
         let add = ["rules", "add", "--who", who, effect, actions, filter];
         ask(admin, &add).await;
     }
-    import(["import", "sessions"], &fixtures().join("mosquitto.db")).await;
+    import(["import", "sessions"], &fixture("mosquitto.db")).await;
 
     wait_until("the bridge has subscribed", IN_TIME, async || {
         let matching = ask(admin, &["topics", "match", "bridged"]).await;
