@@ -3,17 +3,18 @@
 #   make dev                 build an incremental development binary, and print its path
 #   make package             build a Debian package and an archive with a static binary, in dist/ (ARCH=arm64: in dist/arm64/)
 #   make check               test the pure crates and the state machine with debug assertions, and run tidy; no RocksDB
-#   make test                run `make check` and the storage, broker and cluster tests; no Docker, systemd, Prometheus or git history
-#   make test ONLY=name      run the tests whose names contain `name`, against the development binary
-#   make test-upgrade        test upgrades from the binary of the previous release (RELEASES=all: of every release)
+#   make test                run `make check` and the first tier of the storage, broker and cluster tests; no Docker, systemd, Prometheus or git history
+#   make test ONLY=name      run the tests of both tiers whose names contain `name`, against the development binary
+#   make test-upgrade        test a rolling upgrade from the binary of the previous release
 #   make swarm MINUTES=10    run random workloads against the release build (SEEDS=3,14: those rounds; BOUNDS=real: no lowered bounds)
 #   make cost MINUTES=10     search for requests that cost the release build more than its limits charge (SEEDS=3,20-30: those rounds)
 #   make test-deploy         test containers, packages, alert rules, Kubernetes and systemd; requires root
-#   make test-full SCALE=10  run all tests with their long variants and every release, and randomized tests SCALE times as long
-#   make release-check       run `make test-full`, the arm64 package under QEMU, and all mutants (PARTS="deploy arm64": those parts)
+#   make test-full SCALE=10  run both tiers, with randomized tests SCALE times as long (AREAS="storage sinks": those areas)
+#   make release-check       run `make test-full`, the arm64 package under QEMU, and all mutants
 #   make fuzz FUZZ_SECONDS=60 TARGETS="decode entry"   run each fuzz target (default: all) for FUZZ_SECONDS
 #   make bench               compare with the previous release, Mosquitto and NATS, for docs/performance.md (BENCH: extra flags)
 #   make bench BENCH="--only fleet"   measure large fleets and backlogs, for docs/operations/sizing.md
+#   make timings             measure how long failovers and other waits take, against their targets (ONLY=name: those scenarios)
 #   make chaos               inject faults into the running Compose cluster (CHAOS_SECONDS=180; CHAOS: extra flags)
 #   make reliability         inject faults into a temporary cluster, for docs/reliability.md (RELIABILITY_SECONDS=900)
 #   make docs                build the manual as a searchable site in target/site/, and check its links
@@ -28,16 +29,15 @@ TARGETS ?=
 # Only from the command line: a variable of that name in the environment must not shorten `make test`.
 ONLY :=
 ARCH :=
-RELEASES := previous
 MINUTES := 10
 SEEDS :=
 BOUNDS :=
-PARTS :=
+AREAS :=
 DEMO ?=
 BENCH ?=
 CHAOS ?=
 
-.PHONY: package bench chaos reliability run dev check test test-upgrade swarm cost test-deploy test-full release-check fuzz docs lint deny fmt
+.PHONY: package bench timings chaos reliability run dev check test test-upgrade swarm cost test-deploy test-full release-check fuzz docs lint deny fmt
 .DEFAULT_GOAL := run
 
 run:
@@ -68,9 +68,8 @@ else
 endif
 
 test-upgrade:
-	$(if $(filter previous all,$(RELEASES)),,$(error invalid RELEASES "$(RELEASES)": expected previous or all))
 	@scripts/setup.sh upgrade
-	@scripts/test.sh $(if $(filter all,$(RELEASES)),upgrade-all,upgrade)
+	@scripts/test.sh upgrade
 
 swarm:
 	@scripts/setup.sh run
@@ -85,10 +84,10 @@ test-deploy:
 	@scripts/test.sh deploy
 
 test-full:
-	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/release_check.sh tests
+	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/test_areas.sh $(or $(AREAS),tests)
 
 release-check:
-	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/release_check.sh $(PARTS)
+	@HOLDFAST_TEST_SCALE=$(SCALE) scripts/test_areas.sh tests arm64 mutants broker-mutants
 
 fuzz:
 	@scripts/setup.sh run
@@ -97,6 +96,10 @@ fuzz:
 bench:
 	@scripts/setup.sh bench
 	@scripts/bench.sh $(BENCH)
+
+timings:
+	@scripts/setup.sh run
+	@scripts/timings.sh '$(ONLY)'
 
 chaos:
 	@scripts/setup.sh chaos

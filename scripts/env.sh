@@ -7,7 +7,7 @@ HOLDFAST_CACHE="${XDG_CACHE_HOME:-$HOME/.cache}/holdfast"
 CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$HOLDFAST_CACHE/target}"
 export HOLDFAST_CACHE CARGO_TARGET_DIR
 # Upgrades are tested from it, and benchmarks compare with it.
-export HOLDFAST_PREVIOUS_RELEASE=5d06295
+export HOLDFAST_PREVIOUS_RELEASE=da652cd
 export RUSTC_WORKSPACE_WRAPPER="${RUSTC_WORKSPACE_WRAPPER-$PWD/scripts/rustc.sh}"
 # jemalloc does not start if the kernel's pages are larger than its own, which default to those of the
 # build host. arm64 kernels use up to 64 KiB.

@@ -7,7 +7,6 @@ to the file that HOLDFAST_TEST_RESULTS names, so that one summary can cover seve
 
 import argparse
 import dataclasses
-import enum
 import io
 import json
 import os
@@ -23,49 +22,21 @@ sys.dont_write_bytecode = True
 
 import test_pool  # noqa: E402
 import test_targets  # noqa: E402
+from test_selection import NEEDS_PREVIOUS, OWN_COMMANDS, Selection, Test, Tiers  # noqa: E402
 
 ROOT = Path(__file__).resolve().parent.parent
 SCALE = int(os.environ.get("HOLDFAST_TEST_SCALE", "1"))
 
 # Each test of these suites runs in its own process; the other suites run whole.
-SPLIT_SUITES = {"suites/process", "suites/interop", "suites/swarm", "suites/cost"}
-# The reasons in the #[ignore] of a test that needs the binary of the previous release, or of an older one.
-NEEDS_PREVIOUS = "make test-upgrade"
-NEEDS_OLDER = "make test-upgrade RELEASES=all"
-# The reasons of the tests that only these commands run.
-GENERATORS = {"make swarm", "make cost"}
+SPLIT_SUITES = {"suites/process", "suites/interop", "suites/nemesis", "suites/swarm", "suites/cost"}
+# Nothing runs beside the tests of these suites.
+ALONE_SUITES = {"suites/nemesis", "suites/deploy"}
 TEST_TIMEOUT_S = 600 * SCALE
 SUITE_TIMEOUT_S = 3 * TEST_TIMEOUT_S
 FAILURE_LINES_MAX = 400
 # The summary ends with the first reasons why each test program has failed.
 REASONS_MAX = 5
 REASON_CHARACTERS_MAX = 450
-
-
-class Part(enum.Enum):
-    """A set of jobs that the release check can run separately. Every job belongs to one part."""
-
-    CONCURRENT = "concurrent"
-    ALONE = "alone"
-    TABLES = "tables"
-    NEMESIS = "nemesis"
-
-    def runs_alone(self, scale: int) -> bool:
-        """Whether nothing may run beside a job of this part.
-
-        Above scale 1, a table runs all of its scenarios. Its checkers limit pauses, and the other long
-        variants would take the CPU from its clusters for seconds at a time.
-
-        >>> [[part.value for part in Part if part.runs_alone(scale)] for scale in (1, 2)]
-        [['alone', 'nemesis'], ['alone', 'tables', 'nemesis']]
-        """
-        if self is Part.TABLES:
-            return scale > 1
-        return self is not Part.CONCURRENT
-
-
-# The suites that run whole, and that nothing runs beside.
-SUITE_PARTS = {"suites/nemesis": Part.NEMESIS, "suites/deploy": Part.ALONE}
 
 
 @dataclasses.dataclass
@@ -142,11 +113,24 @@ def has_features(options: argparse.Namespace) -> bool:
     return "--no-default-features" not in options.cargo
 
 
+def selection_of(options: argparse.Namespace) -> Selection:
+    return Selection(
+        Tiers.read(),
+        has_long=options.long,
+        has_upgrades=options.upgrades != "without",
+        has_others=options.upgrades != "only",
+        area=options.area,
+    )
+
+
 def select(options: argparse.Namespace) -> list[test_targets.Target]:
     targets = test_targets.of_packages(options.package, with_features=has_features(options))
     targets = [target for target in targets if target.suite not in options.exclude]
     if options.suite:
         targets = [target for target in targets if target.suite in options.suite]
+    # The process tests belong to many areas. Any other suite is not compiled unless some of it runs.
+    selection = selection_of(options)
+    targets = [it for it in targets if it.suite == "suites/process" or selection.includes(Test(it.suite))]
     return [target for target in targets if target.may_contain(options.only)]
 
 
@@ -174,25 +158,18 @@ def source_of(target: test_targets.Target, module: list[str]) -> str:
     return file.read_text() if file.exists() else ""
 
 
-def part_of(target: test_targets.Target, test: str) -> Part:
-    """Returns the part of a test, or of the whole suite if `test` is empty."""
-    if not test:
-        return SUITE_PARTS.get(target.suite, Part.CONCURRENT)
-    source = source_of(target, test.split("::")[:-1])
-    # `ClusterOptions::alone` only works within one process.
-    if "alone: true" in source:
-        return Part.ALONE
-    if "cases::run(" in source:
-        return Part.TABLES
-    return Part.CONCURRENT
-
-
 def batch_of(target: test_targets.Target, test: str) -> test_pool.Batch:
     """Returns the batch of a test, or of the whole suite if `test` is empty."""
-    if part_of(target, test).runs_alone(SCALE):
+    module = test.split("::")[:-1]
+    source = source_of(target, module) if module else ""
+    # `ClusterOptions::alone` only works within one process.
+    if target.suite in ALONE_SUITES or "alone: true" in source:
+        return test_pool.Batch.ALONE
+    # Above scale 1, a table runs all of its scenarios. Its checkers limit pauses, and the other long
+    # variants would take the CPU from its clusters for seconds at a time.
+    if SCALE > 1 and "cases::run(" in source:
         return test_pool.Batch.ALONE
     # A `Monitor` limits pauses. The module of a test starts one itself, or through a helper of a parent module.
-    module = test.split("::")[:-1]
     while module:
         if "Monitor::" in source_of(target, module):
             return test_pool.Batch.QUIET
@@ -213,44 +190,44 @@ def separate_tests(program: str) -> dict[str, str]:
     # libtest prints the reason only when it is told to run the test, and then does not run it.
     output = subprocess.check_output([program, "--exact", *ignored], text=True)
     reasons = re.findall(r"^test (\S+) \.\.\. ignored, (.*)$", output, re.M)
-    return {name: reason for name, reason in reasons if reason in {NEEDS_PREVIOUS, NEEDS_OLDER, *GENERATORS}}
+    return {name: reason for name, reason in reasons if reason in {NEEDS_PREVIOUS, *OWN_COMMANDS}}
 
 
-def is_selected(needs: str | None, releases: str | None, only: str) -> bool:
-    """Whether a test runs, given the release that it needs and the options --releases and --only.
-
-    >>> def selected(releases, only=""):
-    ...     return [is_selected(needs, releases, only) for needs in (None, NEEDS_PREVIOUS, NEEDS_OLDER)]
-    >>> selected(None), selected(None, only="name")
-    ([True, False, False], [True, True, True])
-    >>> selected("previous"), selected("all")
-    ([False, True, False], [False, True, True])
-    >>> is_selected("make swarm", None, "name"), is_selected("make cost", "all", "")
-    (False, False)
-    """
-    if releases is None:
-        return needs is None or (bool(only) and needs not in GENERATORS)
-    return needs == NEEDS_PREVIOUS or (needs == NEEDS_OLDER and releases == "all")
-
-
-def jobs_of(target: test_targets.Target, program: str, options: argparse.Namespace) -> list[test_pool.Job]:
-    command = [program, *(["--include-ignored"] if options.include_ignored else [])]
-    filtered = [*command, *([options.only] if options.only else [])]
+def tests_of(target: test_targets.Target, program: str, options: argparse.Namespace) -> list[Test]:
+    """Returns the tests of a suite that --only selects, or the whole suite if it runs as one process."""
     if target.suite not in SPLIT_SUITES:
-        return [test_pool.Job(target.suite, "", filtered, target.directory, SUITE_TIMEOUT_S, batch_of(target, ""))]
-    needs = separate_tests(program)
-    return [
-        test_pool.Job(
-            target.suite,
-            name,
-            [*([program, "--ignored"] if name in needs else command), "--exact", name],
-            target.directory,
-            TEST_TIMEOUT_S,
-            batch_of(target, name),
-        )
-        for name in list_tests(filtered)
-        if is_selected(needs.get(name), options.releases, options.only)
+        return [Test(target.suite)]
+    commands = separate_tests(program)
+    names = list_tests([program, *([options.only] if options.only else [])])
+    return [Test(target.suite, name, commands.get(name)) for name in names]
+
+
+def job_of(target: test_targets.Target, program: str, test: Test, options: argparse.Namespace) -> test_pool.Job:
+    command = [program, *(["--include-ignored"] if options.include_ignored or test.command else [])]
+    if test.name:
+        command += ["--exact", test.name]
+    elif options.only:
+        command.append(options.only)
+    timeout_s = TEST_TIMEOUT_S if test.name else SUITE_TIMEOUT_S
+    return test_pool.Job(target.suite, test.name, command, target.directory, timeout_s, batch_of(target, test.name))
+
+
+def jobs_of(programs: dict[test_targets.Target, str], options: argparse.Namespace) -> list[test_pool.Job]:
+    selection = selection_of(options)
+    tests = {target: tests_of(target, program, options) for target, program in programs.items()}
+    unused = [] if options.only else selection.tiers.unused(test for suite in tests.values() for test in suite)
+    if unused:
+        record(Result("tests/long_tests", failed=1, notes=[f"FAILED: no test matches {line}" for line in unused]))
+    jobs = [
+        job_of(target, programs[target], test, options)
+        for target in programs
+        for test in tests[target]
+        if selection.includes(test)
     ]
+    if options.doctests and selection.includes(Test("doctests")):
+        command = [*cargo_test(options), "--doc"]
+        jobs.append(test_pool.Job("doctests", "", command, ROOT, SUITE_TIMEOUT_S, test_pool.Batch.BUSY))
+    return jobs
 
 
 def report(outcome: test_pool.Outcome, result: Result) -> None:
@@ -292,15 +269,7 @@ def run(options: argparse.Namespace) -> None:
     if programs is None:
         return
     started = time.monotonic()
-    jobs = [
-        job
-        for target, program in programs.items()
-        for job in jobs_of(target, program, options)
-        if options.part in (None, part_of(target, job.test))
-    ]
-    if options.doctests and options.part in (None, Part.CONCURRENT):
-        command = [*cargo_test(options), "--doc"]
-        jobs.append(test_pool.Job("doctests", "", command, ROOT, SUITE_TIMEOUT_S, test_pool.Batch.BUSY))
+    jobs = jobs_of(programs, options)
     results = {suite: Result(f"{options.group}: {suite}") for suite in sorted({job.suite for job in jobs})}
     durations = Path(os.environ["HOLDFAST_CACHE"]) / "durations" / f"{options.group}.json"
     for outcome in test_pool.run(jobs, durations):
@@ -342,10 +311,16 @@ def main() -> None:
     command.add_argument("--suite", action="append", default=[], help="run only this suite")
     command.add_argument("--exclude", action="append", default=[], metavar="SUITE", help="do not run this suite")
     command.add_argument("--only", default="", metavar="TEXT", help="run only the tests whose names contain this text")
-    command.add_argument("--part", type=Part, help="run only one part: " + ", ".join(part.value for part in Part))
+    command.add_argument("--area", help="run only the tests of this area")
+    command.add_argument("--long", action="store_true", help="also run the tests of tests/long_tests")
     command.add_argument("--doctests", action="store_true", help="also run the doctests")
     command.add_argument("--include-ignored", action="store_true", help="also run the long variants")
-    command.add_argument("--releases", choices=["previous", "all"], help="run only the tests of these earlier releases")
+    command.add_argument(
+        "--upgrades",
+        choices=["without", "with", "only"],
+        default="without",
+        help="whether to run the tests that need the previous release",
+    )
     command.add_argument("cargo", nargs="+", help="further arguments of `cargo test`, after --")
     commands.add_parser("summary", help="print the time and results of each suite").set_defaults(action=summary)
     options = parser.parse_args()

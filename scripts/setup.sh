@@ -78,12 +78,12 @@ if [ "$purpose" = test ]; then
     need "ip, for tests with network namespaces" iproute2 has ip
 fi
 if [ "$purpose" = upgrade ]; then
-    need "git, to build earlier releases" git has git
+    need "git, to build the previous release" git has git
     need "Python 3, for the test runner" python3 has python3
 fi
 if [ "$purpose" = deploy ]; then
     need "Python 3 with venv, for the chart and dashboard checks" python3-venv has_venv
-    need "git, to test upgrades from earlier releases" git has git
+    need "git, to test upgrades from the previous release" git has git
     need "OpenSSL, to create certificates" openssl has openssl
     need "ip, for tests with network namespaces" iproute2 has ip
     need "HAProxy, to check its configuration" haproxy has_haproxy

@@ -1,24 +1,18 @@
 #!/usr/bin/env bash
-# `test.sh [--full] GROUP...` runs the groups check, broker, upgrade, upgrade-all and deploy
-# (docs/dev/TESTING.md), and ends with the time and results of each suite. `--full` adds the long variants.
-# The groups concurrent, alone, tables and nemesis together are the group broker.
-# `test.sh only TEXT` runs the tests of `make test` and `make test-upgrade` whose names contain TEXT.
+# `test.sh GROUP...` runs the groups check, broker and upgrade, which form the first tier (docs/dev/TESTING.md),
+# or the group deploy. It ends with the time and results of each suite.
+# `test.sh area NAME` runs both tiers of an area, with their long variants.
+# `test.sh only TEXT` runs the tests of both tiers whose names contain TEXT.
 # `test.sh swarm` and `test.sh cost` run random workloads, and report each round as it ends.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 usage() {
-    echo "usage: test.sh [--full] GROUP... | only TEXT | swarm | cost" >&2
-    echo "groups: check, broker (or its parts concurrent, alone, tables, nemesis), upgrade, upgrade-all, deploy" >&2
+    echo "usage: test.sh check|broker|upgrade|deploy... | area NAME | only TEXT | swarm | cost" >&2
     exit 2
 }
 
-full=
-if [ "${1:-}" = --full ]; then
-    full=yes
-    shift
-fi
 [ $# -gt 0 ] || usage
 
 work="$(mktemp -d)"
@@ -35,7 +29,9 @@ require_disk_space() {
     exit 1
 }
 
-run() { scripts/run_tests.py run ${full:+--include-ignored} "$@"; }
+# The options of the runner that select the second tier.
+long=()
+run() { scripts/run_tests.py run "${long[@]}" "$@"; }
 
 # unavailable WHAT: CI fails; elsewhere the tests that need WHAT are skipped.
 unavailable() {
@@ -53,15 +49,13 @@ prepare() {
 }
 
 # Cargo resolves features per set of packages, so every release build of tests selects the same set.
-packages=(-p raft-store -p node -p suites -p benches)
+packages=(-p allocator -p raft-store -p node -p suites -p benches)
 pure_packages=(-p codec -p session -p router -p raft-store -p liveness -p testkit)
 # The suites of `packages` that belong to other groups.
 not_deploy=(--exclude suites/deploy)
 not_check=(--exclude raft-store/delivery --exclude raft-store/determinism --exclude raft-store/model --exclude raft-store/proposer)
 
-# The releases whose binaries are tested; tests/process/upgrade/rolling_upgrade.rs names the same.
-previous_release="$HOLDFAST_PREVIOUS_RELEASE"
-older_releases=(a8921d5 031b394 f5c8e6f 5d46e09)
+export HOLDFAST_TEST_RELEASES="$HOLDFAST_CACHE/previous"
 
 build_broker() {
     scripts/cargo.sh build --release --locked --bin holdfast
@@ -73,43 +67,53 @@ prepare_clients() {
     prepare HOLDFAST_PYTHON "Python with paho-mqtt" scripts/setup/python.sh
     prepare HOLDFAST_NODE_MODULES "Node.js with mqtt.js" scripts/setup/node.sh
     prepare HOLDFAST_SCHEMATHESIS schemathesis scripts/setup/schemathesis.sh
-    [ -n "$full" ] || export HOLDFAST_NEMESIS_S="${HOLDFAST_NEMESIS_S:-50}"
+    [ ${#long[@]} -gt 0 ] || export HOLDFAST_NEMESIS_S="${HOLDFAST_NEMESIS_S:-50}"
+}
+
+prepare_previous_release() {
+    scripts/setup/previous_release.sh "$HOLDFAST_PREVIOUS_RELEASE" >/dev/null || unavailable "the previous release"
 }
 
 check() {
-    python3 -B -m doctest scripts/run_tests.py scripts/test_pool.py scripts/test_targets.py
+    python3 -B -m doctest scripts/run_tests.py scripts/test_{pool,selection,targets}.py
     run --group check --doctests "${pure_packages[@]}" -- --no-default-features
 }
 
-# broker [--part PART]: runs the storage, broker and cluster tests, or one part of them.
+# The storage, broker and cluster tests.
 broker() {
     prepare_clients
     build_broker
-    if [ -n "$full" ]; then
-        run --group broker "$@" --doctests "${packages[@]}" "${pure_packages[@]}" "${not_deploy[@]}" -- --release
-    else
-        run --group broker "$@" --doctests "${packages[@]}" "${not_deploy[@]}" "${not_check[@]}" -- --release
-    fi
+    run --group broker --doctests "${packages[@]}" "${not_deploy[@]}" "${not_check[@]}" -- --release
 }
 
-# upgrade previous|all: runs the tests that need the binaries of these releases.
+# The tests that need the binary of the previous release.
 upgrade() {
-    local release releases=("$previous_release")
-    [ "$1" = previous ] || releases+=("${older_releases[@]}")
-    for release in "${releases[@]}"; do
-        scripts/setup/previous_release.sh "$release" >/dev/null || unavailable "release $release"
-    done
+    prepare_previous_release
     build_broker
-    HOLDFAST_TEST_RELEASES="$HOLDFAST_CACHE/previous" \
-        run --group upgrade --releases "$1" "${packages[@]}" --suite suites/process -- --release
+    run --group upgrade --upgrades only "${packages[@]}" --suite suites/process -- --release
 }
 
-# Tests that need an earlier release are skipped unless it is already built.
+area() {
+    long=(--long --include-ignored)
+    case "$1" in
+        deploy)
+            deploy
+            return
+            ;;
+        crates) check ;;
+        upgrade) prepare_previous_release ;;
+    esac
+    prepare_clients
+    build_broker
+    run --group "$1" --area "$1" --upgrades with --doctests "${packages[@]}" "${pure_packages[@]}" -- --release
+}
+
+# Tests that need the previous release are skipped unless it is already built.
 only() {
     prepare_clients
     build_broker
-    HOLDFAST_TEST_RELEASES="$HOLDFAST_CACHE/previous" \
-        run --group only --only "$1" "${packages[@]}" "${pure_packages[@]}" "${not_deploy[@]}" -- --release
+    run --group only --only "$1" --long --upgrades with \
+        "${packages[@]}" "${pure_packages[@]}" "${not_deploy[@]}" -- --release
 }
 
 deploy() {
@@ -142,17 +146,14 @@ if [ "$1" = swarm ] || [ "$1" = cost ]; then
     "$1"
     exit
 fi
-if [ "$1" = only ]; then
+if [ "$1" = only ] || [ "$1" = area ]; then
     [ $# -eq 2 ] || usage
-    only "$2"
+    "$1" "$2"
     set --
 fi
 for group in "$@"; do
     case "$group" in
-        check | broker | deploy) "$group" ;;
-        concurrent | alone | tables | nemesis) broker --part "$group" ;;
-        upgrade) upgrade previous ;;
-        upgrade-all) upgrade all ;;
+        check | broker | upgrade | deploy) "$group" ;;
         *) usage ;;
     esac
 done

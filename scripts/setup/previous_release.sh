@@ -33,8 +33,6 @@ export_source() {
     git archive "$commit" | tar -x -C "$source"
     # The toolchain that the release names may not be installed.
     cp rust-toolchain.toml "$source"
-    # The compiler flags of the first release would recompile every dependency.
-    rm -f "$source/.cargo/config.toml"
 }
 
 rocksdb_version() { grep -A 1 '^name = "librocksdb-sys"$' "$1"; }
