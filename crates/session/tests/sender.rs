@@ -52,9 +52,6 @@ impl Facts for World {
     fn may_widen(&self) -> bool {
         true
     }
-    fn is_lending(&self) -> bool {
-        true
-    }
     fn may_look_ahead(&self) -> bool {
         true
     }

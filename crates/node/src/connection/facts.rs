@@ -128,10 +128,6 @@ impl Facts for ConnectionFacts<'_> {
         self.shard().is_some_and(Shard::is_in_flight_max_reached)
     }
 
-    fn is_lending(&self) -> bool {
-        true
-    }
-
     fn may_receive(&self, topic: &TopicName) -> bool {
         self.client.may_receive(topic)
     }

@@ -26,7 +26,7 @@ use crate::storage::entry::EncodedBatch;
 use crate::storage::error::WriteError;
 use crate::transport::cancellation::cancel_on_drop;
 use crate::transport::dialer::{Dialer, PeerChannel};
-use crate::transport::identity::{CLUSTER_KEY, Mismatch, caller};
+use crate::transport::identity::caller;
 use crate::transport::per_peer::PerPeer;
 
 /// How long one attempt may take; then the same batch is sent again.
@@ -368,11 +368,7 @@ impl Proposals for ProposalService {
         &self,
         request: Request<Streaming<ProposeRequest>>,
     ) -> Result<GrpcResponse<Self::ProposeStreamStream>, Status> {
-        let dialer = self.shards.dialer();
-        if !request.metadata().contains_key(CLUSTER_KEY) {
-            return Err(dialer.refuse(&request, Mismatch::Cluster));
-        }
-        dialer.admit(&request)?;
+        self.shards.dialer().admit(&request)?;
         if caller(request.metadata()).is_some_and(|from| !self.shards.is_current(from)) {
             return Err(Status::unavailable("the caller's log was replaced"));
         }

@@ -35,7 +35,7 @@ use crate::storage::type_config::{TypeConfig, Vote};
 use crate::transport::connections::{
     CONNECTION_WINDOW_BYTES, MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES, TO_KEY,
 };
-use crate::transport::identity::{self, CLUSTER_KEY, Mismatch};
+use crate::transport::identity::{self, Mismatch};
 use crate::transport::local_history::{Diverged, LocalHistory};
 
 mod appends;
@@ -73,9 +73,6 @@ impl RaftService {
     /// Checks that a call is meant for this log.
     fn check_receiver<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let (dialer, own) = (self.shards.dialer(), self.shards.own());
-        if !request.metadata().contains_key(CLUSTER_KEY) {
-            return Err(dialer.refuse(request, Mismatch::Cluster));
-        }
         dialer.admit_identity(request)?;
         match identity::value(request.metadata(), TO_KEY).map(ReplicaId) {
             Some(to) if to == own && self.shards.is_stopping() => {
@@ -446,7 +443,7 @@ mod tests {
     use crate::raft::network::append_result;
     use crate::raft::shards::StoreConfig;
     use crate::storage::entry::FORMAT;
-    use crate::transport::identity::FROM_KEY;
+    use crate::transport::identity::{CLUSTER_KEY, FROM_KEY};
 
     async fn single_node(directory: &std::path::Path) -> Arc<Shards> {
         let config = StoreConfig {
@@ -523,7 +520,7 @@ mod tests {
         }
     }
 
-    /// An empty hint means an empty log, so it must differ from the missing hint of an earlier release.
+    /// An empty hint means an empty log, so it must differ from a missing hint.
     #[test]
     fn a_conflict_reaches_the_leader_with_its_hint() {
         let at = |index| {

@@ -6,9 +6,6 @@
 //! | `holdfast-from` | the caller's replica ID |
 //! | `holdfast-to-node` | the node that the caller expects |
 //! | `holdfast-directory` | the directory id of whichever side has no cluster ID yet |
-//!
-//! Releases without cluster IDs compare `holdfast-cluster` with their cluster name, so they reject
-//! the entries of a cluster that has an id. Their own calls carry some of these keys, or none.
 
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -114,14 +111,13 @@ impl Identity {
 
     /// Checks the metadata of a call to this node.
     pub(crate) fn check(&self, metadata: &MetadataMap) -> Result<(), Mismatch> {
-        let cluster = value::<String>(metadata, CLUSTER_KEY);
-        let cluster = cluster.as_deref().unwrap_or(&self.cluster);
+        let cluster = value::<String>(metadata, CLUSTER_KEY).ok_or(Mismatch::Cluster)?;
         let (name, id) = match cluster.split_once(' ') {
             Some((name, id)) => (
                 name,
                 Some(id.parse::<ClusterId>().or(Err(Mismatch::History))?),
             ),
-            None => (cluster, None),
+            None => (cluster.as_str(), None),
         };
         if name != self.cluster {
             return Err(Mismatch::Cluster);
@@ -146,7 +142,7 @@ impl Identity {
     }
 }
 
-/// Returns the replica ID of the node that made a call; `None` for some calls of earlier releases.
+/// Returns the replica ID of the node that made a call.
 #[must_use]
 pub fn caller(metadata: &MetadataMap) -> Option<ReplicaId> {
     value(metadata, FROM_KEY).map(ReplicaId)
@@ -203,10 +199,8 @@ mod tests {
     }
 
     #[test]
-    fn a_call_without_metadata_is_accepted_until_the_cluster_has_an_id() {
+    fn a_call_without_metadata_is_refused() {
         let node = Identity::new("test", ReplicaId(1), Provenance::Pending(DirectoryId(1)));
-        assert_eq!(node.check(&MetadataMap::new()), Ok(()));
-        node.set_provenance(Provenance::Known(History::new(Origin::Upgrade)));
-        assert_eq!(node.check(&MetadataMap::new()), Err(Mismatch::History));
+        assert_eq!(node.check(&MetadataMap::new()), Err(Mismatch::Cluster));
     }
 }

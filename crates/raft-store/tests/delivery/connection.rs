@@ -90,10 +90,6 @@ impl Facts for Surroundings<'_> {
         self.replica.has(Feature::Windows)
     }
 
-    fn is_lending(&self) -> bool {
-        self.replica.is_lending()
-    }
-
     fn may_look_ahead(&self) -> bool {
         self.replica.has(Feature::Lookahead)
     }

@@ -42,9 +42,6 @@ pub trait Facts {
         false
     }
 
-    /// Returns whether shared subscriptions lend their messages, and so take declined ones back.
-    fn is_lending(&self) -> bool;
-
     /// Returns whether the ACL rules allow the client to receive a topic.
     fn may_receive(&self, topic: &TopicName) -> bool;
 

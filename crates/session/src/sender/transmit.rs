@@ -178,7 +178,7 @@ impl Sender {
         let disposition = if is_expired {
             Disposition::Dropped(Loss::Expired)
         } else if !context.facts.may_receive(topic) {
-            if transmission.may_decline(&next.delivery) && context.facts.is_lending() {
+            if transmission.may_decline(&next.delivery) {
                 self.decline(&next, topic, context);
             } else {
                 self.withhold_or_drop(next, topic, context);
