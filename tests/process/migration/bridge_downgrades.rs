@@ -209,7 +209,8 @@ async fn a_bridge_releases_the_handshakes_that_it_opened_during_a_rollback() {
     assert_eq!(rolled_back.next().await, Some(Packet::Pubrel(ack.clone())));
 
     let mut remote = restart_as(&mut site, &new, LOWER_MAX_QOS, &listener).await;
-    expect_release(&mut remote, packet_id).await;
+    // The previous release has recorded that the remote broker supports QoS 2, so no ping comes first.
+    assert_eq!(remote.next().await, Some(Packet::Pubrel(ack.clone())));
     remote.send(&Packet::Pubcomp(ack)).await;
     publish(&site, "second").await;
     assert_eq!(remote.message().await.payload, "second");

@@ -53,9 +53,9 @@ async fn run_old_peers(cluster: &Cluster) -> JoinSet<()> {
     peers
 }
 
-async fn stopped_cluster(name: &'static str, release: &str) -> Cluster {
+async fn stopped_cluster(name: &'static str, archive: &str) -> Cluster {
     let options = ClusterOptions {
-        directories: Some(fixture(release).join("3-stopped.tar.gz")),
+        directories: Some(fixture(archive)),
         ..sharded()
     };
     Cluster::launch(name, options, &[]).await
@@ -80,7 +80,7 @@ async fn upgrade_with_a_stop(cluster: &mut Cluster, mut old_peers: JoinSet<()>) 
 #[tokio::test]
 async fn a_node_that_starts_beside_an_unsupported_release_leaves_its_data_unchanged() {
     let name = "a_node_that_starts_beside_an_unsupported_release_leaves_its_data_unchanged";
-    let mut cluster = stopped_cluster(name, "5d06295").await;
+    let mut cluster = stopped_cluster(name, "5d06295/3-stopped.tar.gz").await;
     let before = fingerprint(&cluster, 3).await;
     let old_peers = run_old_peers(&cluster).await;
     cluster.restart(3);
@@ -98,7 +98,7 @@ async fn a_node_that_starts_beside_an_unsupported_release_leaves_its_data_unchan
 async fn a_node_that_started_before_an_unsupported_release_does_not_serve() {
     let name = "a_node_that_started_before_an_unsupported_release_does_not_serve";
     // This fixture has no member table, so a running node dials the addresses of this test.
-    let mut cluster = stopped_cluster(name, "1915a1b").await;
+    let mut cluster = stopped_cluster(name, "a8921d5/group-room.tar.gz").await;
     cluster.restart(3);
     wait_until("the node waits for its peers", READY_WITHIN, async || {
         readiness(&cluster, 3)

@@ -8,7 +8,7 @@ use testkit::{Cluster, ConnectOptions};
 use crate::harness::access::connected;
 use crate::harness::exchange::Sent;
 use crate::harness::scene::{payloads, publish_all, publisher};
-use crate::storage::paging::{expect_backlog, subscribe_offline};
+use crate::storage::paging::subscribe_offline;
 
 const V5: ProtocolVersion = ProtocolVersion::V5;
 const MESSAGES: u64 = 5;
@@ -34,8 +34,13 @@ pub(super) async fn create(cluster: &Cluster) {
 /// Verifies both backlogs, and the retained value.
 pub(super) async fn verify(cluster: &Cluster) {
     let messages = payloads("n", 0..MESSAGES);
-    expect_backlog(cluster, 1, "long-filter", &messages).await;
-    expect_backlog(cluster, 1, "long-group", &messages).await;
+    for name in ["long-filter", "long-group"] {
+        let mut client = connected(cluster, 1, &ConnectOptions::persistent(name, V5)).await;
+        for payload in &messages {
+            assert_eq!(client.take_message().await.payload, *payload, "{name}");
+        }
+        assert_eq!(client.commit_barrier().await, [], "{name}");
+    }
     let mut reader = connected(cluster, 1, &ConnectOptions::transient("long-reader", V5)).await;
     let early = reader.subscribe("long/#", Qos::AtLeastOnce).await;
     reader.unread(early);
