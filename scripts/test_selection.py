@@ -8,7 +8,7 @@ LONG_TESTS = Path(__file__).resolve().parent.parent / "tests/long_tests"
 # The reason in the #[ignore] of a test that needs the binary of the previous release.
 NEEDS_PREVIOUS = "make test-upgrade"
 # The reasons of the tests that only these commands run.
-OWN_COMMANDS = {"make swarm", "make cost", "make timings"}
+OWN_COMMANDS = {"make swarm", "make cost"}
 
 
 @dataclasses.dataclass(frozen=True)
