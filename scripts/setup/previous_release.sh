@@ -60,6 +60,8 @@ build() {
         cd "$source"
         export CARGO_BUILD_BUILD_DIR="$HOLDFAST_CACHE/build/releases"
         export CARGO_TARGET_DIR="$source/target" RUSTC_WORKSPACE_WRAPPER="$wrapper" HOLDFAST_REVISION="$commit"
+        # The flags of the wrapper do not reach the dependencies.
+        [ "$kind" = baselines ] || export CARGO_PROFILE_RELEASE_OPT_LEVEL=1
         cargo build --release --bin holdfast
     )
     cp "$source/target/release/holdfast" "$directory/holdfast.new"
